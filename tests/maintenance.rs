@@ -274,35 +274,14 @@ fn flip(path: &Path, at: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_whose_store_rots_leaves_and_says_so() {
-    let mut cluster = Cluster::with("rot", 3, &["--scrub-interval", "1s"]);
-    for member in 0..3 {
-        cluster.ready(member).await;
-    }
-    let all = cluster.connect(&[0, 1, 2]);
-    for number in 0..100 {
-        all.put(put(&format!("rotten-{number}"), &"v".repeat(5_000))).await.unwrap();
-    }
-    // The leader, so that leadership is handed over too.
-    let status = all.status(&cluster.client[0]).await.unwrap();
-    let mut victim = 0;
-    for member in 0..3 {
-        let own = all.status(&cluster.client[member]).await.unwrap().header.unwrap().member_id;
-        if own == status.leader {
-            victim = member;
-        }
-    }
-    tokio::time::sleep(Duration::from_millis(300)).await;
-    let (segment, at) = rot(&cluster, victim);
-    let address = cluster.client[victim].clone();
+async fn a_lone_member_whose_store_rots_says_so() {
+    let mut cluster = about_to_rot("rot", 1).await;
+    let (segment, at) = rot(&cluster, 0);
+    let address = cluster.client[0].clone();
     until("the scrubber", async || http(&address, "/health").await.contains("OUT OF SERVICE")).await;
-    let others: Vec<usize> = (0..3).filter(|member| *member != victim).collect();
-    let rest = cluster.connect(&others);
-    processes::put_through(&rest, "after", "1").await;
-    assert_ne!(rest.status(&cluster.client[others[0]]).await.unwrap().leader, status.leader);
 
-    let alone = cluster.connect(&[victim]);
-    let serializable = pb::RangeRequest { serializable: true, ..get("after") };
+    let alone = cluster.connect(&[0]);
+    let serializable = pb::RangeRequest { serializable: true, ..get("rotten-1") };
     let refused = alone.range(serializable).await.unwrap_err();
     let said = refused.status.source().map_or(refused.status.to_string(), ToString::to_string);
     assert!(said.contains("quorate: this member is out of service: rot in the store"), "{said}");
@@ -310,19 +289,61 @@ async fn a_member_whose_store_rots_leaves_and_says_so() {
     assert!(said.contains(&name) && said.contains("holds pages"), "{said}");
     let metrics = http(&address, "/metrics").await;
     assert!(metrics.contains("quorate_out_of_service{reason=\"rot in the store"), "{metrics}");
-    assert!(alarms(&rest).await.is_empty(), "CORRUPT is for members that disagree");
 
     // It stays like that until it is told to stop, and does not come back while the page is bad.
-    assert_eq!(cluster.terminate(victim).signal(), Some(15));
-    cluster.start(victim);
-    assert_eq!(cluster.ended(victim).code(), Some(1));
-    let log = cluster.log(victim);
+    until("its last word", async || cluster.log(0).contains("restore a snapshot")).await;
+    assert_eq!(cluster.terminate(0).signal(), Some(15));
+    cluster.start(0);
+    assert_eq!(cluster.ended(0).code(), Some(1));
+    let log = cluster.log(0);
     let last = log.lines().last().unwrap();
     assert!(last.contains("there is rot in the store"), "{last}");
     let reason = said.split_once("out of service: ").unwrap().1;
     assert!(last.contains(reason), "{last}\nnot in the words of the first time: {reason}");
     flip(&segment, at);
-    cluster.start(victim);
-    cluster.ready(victim).await;
-    assert_eq!(alone.range(get("after")).await.unwrap().kvs.len(), 1);
+    cluster.start(0);
+    cluster.ready(0).await;
+    assert_eq!(alone.range(get("rotten-50")).await.unwrap().kvs.len(), 1);
+}
+
+/// Of two: nothing is served until it is back, and there is no quorum to ask.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_whose_store_rots_comes_back_by_itself() {
+    let cluster = about_to_rot("repair", 2).await;
+    // The leader, so that leadership is handed over too.
+    let status = cluster.connect(&[0]).status(&cluster.client[0]).await.unwrap();
+    let victim = usize::from(status.leader != status.header.unwrap().member_id);
+    let (segment, _) = rot(&cluster, victim);
+    comes_back_without(&segment, &cluster, victim).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_that_does_not_open_is_replaced_at_the_start() {
+    let mut cluster = about_to_rot("unopened", 3).await;
+    assert_eq!(cluster.terminate(2).signal(), Some(15));
+    let (segment, _) = rot(&cluster, 2);
+    flip(&segment.with_file_name("manifest"), 40);
+    cluster.start(2);
+    comes_back_without(&segment, &cluster, 2).await;
+}
+
+/// Members whose stores hold what [`rot`] looks for.
+async fn about_to_rot(name: &str, members: usize) -> Cluster {
+    let cluster = Cluster::with(name, members, &["--scrub-interval", "1s"]);
+    for member in 0..members {
+        cluster.ready(member).await;
+    }
+    let first = cluster.connect(&[0]);
+    for number in 0..100 {
+        processes::put_through(&first, &format!("rotten-{number}"), &"v".repeat(5_000)).await;
+    }
+    cluster
+}
+
+async fn comes_back_without(segment: &Path, cluster: &Cluster, member: usize) {
+    until("the rotten segment's end", async || !segment.exists()).await;
+    let client = cluster.connect(&[member]);
+    processes::put_through(&client, "after", "1").await;
+    assert_eq!(client.range(get("rotten-50")).await.unwrap().kvs[0].value, "v".repeat(5_000));
+    assert!(alarms(&client).await.is_empty(), "CORRUPT is for members that disagree");
 }

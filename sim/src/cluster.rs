@@ -19,7 +19,7 @@ use madsim::task::{JoinHandle, NodeId};
 use quorate::env::trace::{self, Probe};
 use quorate::env::{Env, Rng};
 use quorate::members::{REMOVED, release::Release};
-use quorate::replica::Replica;
+use quorate::replica::{REPAIRED, Replica};
 use quorate::server::{Checks, ClusterState, Config, Endpoint, Features, Retention};
 use quorate::store::Store;
 use quorate_proto::etcdserverpb::{DowngradeVersionTestRequest, InternalRaftRequest};
@@ -36,7 +36,7 @@ use std::{
 
 /// Where every member listens for clients.
 pub const CLIENT_PORT: u16 = 2379;
-const PEER_PORT: u16 = 2380;
+pub const PEER_PORT: u16 = 2380;
 /// Between two tries of a member whose disk is full.
 const SPACE_RETRY: Duration = Duration::from_millis(200);
 /// Members are told that their clocks may run so much faster than true time (parts in a million): faults
@@ -48,8 +48,6 @@ pub const NEXT_RELEASE: Release = Release { major: Release::OWN.major, minor: Re
 const NEWS_EACH: Duration = Duration::from_secs(1);
 /// Why a release does not start: the store may be behind what the cluster has agreed on since.
 const TOO_OLD: &str = "invalid downgrade";
-/// A member that is out of service is watched for so long before it is ended.
-const OUT_LASTS: Duration = Duration::from_secs(2);
 /// Why a member does not join that hears nobody, or only who does not know of it yet. It ends, as etcd's does;
 /// who started it starts it again.
 const NOT_JOINED: [&str; 3] =
@@ -132,6 +130,8 @@ struct Member {
     excused: bool,
     /// Its stored data rotted: it may stop in any life, and then stays away.
     damaged: bool,
+    /// Its store alone did: it must come back with a whole one.
+    decayed: bool,
     /// Since when it runs (virtual ns), if it does.
     since_ns: u64,
     /// It is being removed: it must stop by itself.
@@ -313,16 +313,7 @@ async fn live(
             if has_news {
                 drop(madsim::task::spawn(write_news(replica.clone())));
             }
-            tokio::select! {
-                biased;
-                reason = server.failed() => reason,
-                () = replica.taken_out() => {
-                    quorate::reached!("a member took itself out");
-                    // It must answer nobody any more: give clients time to try.
-                    pass(OUT_LASTS).await;
-                    replica.out_of_service().map_or(String::new(), |reason| reason.to_string())
-                }
-            }
+            server.failed().await
         }
         Err(error) => format!("did not start: {error}"),
     };
@@ -389,6 +380,7 @@ impl Cluster {
                 life,
                 excused: false,
                 damaged: false,
+                decayed: false,
                 since_ns: 0,
                 leaves: false,
                 joins,
@@ -566,6 +558,11 @@ impl Cluster {
         self.member(number).damaged = true;
     }
 
+    /// Its store rots: it may begin anew over that, and nothing else.
+    pub fn decay(&mut self, number: usize) {
+        self.member(number).decayed = true;
+    }
+
     /// Members that have all their data, and so must serve once everything heals.
     pub fn whole(&self) -> Vec<usize> {
         let is_whole = |number: &usize| {
@@ -581,6 +578,10 @@ impl Cluster {
         let member = self.member(exit.member);
         if member.life.load(Relaxed) != exit.life || !matches!(member.state, State::Up | State::Paused) {
             return false;
+        }
+        if exit.reason == REPAIRED && (member.decayed || member.damaged) {
+            quorate::reached!("a repaired member began anew");
+            return self.kill(exit.member, false);
         }
         let damaged = member.damaged;
         let excused = member.excused;

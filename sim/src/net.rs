@@ -84,6 +84,11 @@ impl Cables {
         Links::get().bar(one.ip, other.ip, barred);
     }
 
+    /// Each connection to this port of a node breaks once it has brought so many bytes; `None`: no longer.
+    pub fn fray(&self, node: usize, port: u16, bytes: Option<usize>) {
+        Links::get().fray((self.nodes[node].ip, port).into(), bytes);
+    }
+
     /// Of every message from now on.
     pub fn set_latency(&self, low: Duration, high: Duration) {
         assert!(low < high, "a latency range is not empty");

@@ -493,6 +493,12 @@ pub enum Fault {
         inward: bool,
         hold_ms: u64,
     },
+    /// Each connection of a peer to this member breaks once it has brought so many bytes.
+    Fray {
+        whom: Whom,
+        bytes: u64,
+        hold_ms: u64,
+    },
     /// This follower and the leader refuse each other.
     Bar {
         whom: Whom,

@@ -220,6 +220,8 @@ pub enum FaultKind {
     OneWay,
     /// The leader and a follower refuse each other, and both live; nothing else goes wrong.
     Bar,
+    /// Connections of peers to one member break again and again, in the middle of what they bring.
+    Fray,
     /// Members are cut off one after the other and come back in another order.
     Swizzle,
     Latency,

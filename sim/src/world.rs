@@ -175,6 +175,7 @@ pub async fn live(plan: Arc<Plan>) -> Remains {
     world.reshape_to_the_end(&mut ending).await;
     world.go_down_to_the_end(&mut ending).await;
     world.make_room(&mut ending).await;
+    world.find_rot(&mut ending).await;
     let calm_at_ns = now_ns();
     world.serve_again(&mut ending).await;
     let mut nodes = Vec::new();
@@ -200,7 +201,6 @@ pub async fn live(plan: Arc<Plan>) -> Remains {
         world.serve_again(&mut ending).await;
         world.look(&mut ending).await;
     }
-    world.find_rot(&mut ending).await;
     world.miss_logs(&mut ending);
     world.miss_rolled_back(&mut ending);
     world.compare_releases(&mut ending);

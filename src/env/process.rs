@@ -3,6 +3,7 @@
 
 use std::{
     io::{self, Read},
+    os::unix::process::CommandExt,
     path::Path,
     process::{ExitStatus, Stdio},
     time::Duration,
@@ -17,6 +18,15 @@ pub async fn run(words: &[String], variables: &[(&str, String)]) -> io::Result<E
     let mut command = tokio::process::Command::new(program);
     command.args(arguments).envs(variables.iter().map(|(name, value)| (name, value))).stdin(Stdio::null());
     command.status().await
+}
+
+/// Runs this program anew in this very process, as it was started; returns only with why not.
+pub fn begin_anew() -> io::Error {
+    let mut words = std::env::args_os();
+    let name = words.next().unwrap_or_default();
+    // The file may have been replaced since, or there may be no /proc to tell which it is.
+    let program = std::env::current_exe().ok().filter(|path| path.exists());
+    std::process::Command::new(program.unwrap_or_else(|| name.clone().into())).arg0(name).args(words).exec()
 }
 
 /// Reads a file that this process was pointed to, before there is anything to run beside it. Its length is bounded.

@@ -169,7 +169,7 @@ pub use file::{PageFile, Reserve};
 pub use header::footprint;
 pub use opening::{Presence, presence};
 pub use reading::{PageReader, Scan};
-pub use staging::{Stage, Staged, Stager};
+pub use staging::{Damaged, Stage, Staged, Stager};
 
 const FORMAT_VERSION: u32 = 1;
 /// Incompatible features that this release knows: none yet.

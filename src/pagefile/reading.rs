@@ -133,6 +133,13 @@ impl Scan {
         Some(PageNumber(entry.number))
     }
 
+    /// Goes on with the page that covers or follows `number`, which it has not passed yet.
+    pub fn skip_to(&mut self, number: PageNumber) {
+        self.segments.retain(|segment| segment.end_page() > number.0);
+        self.at = self.segments.front().map_or(0, |segment| segment.at_or_behind(number.0));
+        (self.piece, self.piece_at) = (Bytes::new(), 0);
+    }
+
     /// The next page; `None` at the end. The payload shares a large buffer:
     /// copy what is kept for long. After an error the same page is tried again.
     pub async fn next(&mut self) -> Result<Option<Page>, Error> {

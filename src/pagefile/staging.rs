@@ -8,7 +8,8 @@
 
 use super::copying::{Copy, Made, Unlisted};
 use super::header::footprint;
-use super::{Error, NUMBERS_END, Page, PageNumber};
+use super::manifest::{self, Manifest};
+use super::{Error, NUMBERS_END, Options, Page, PageNumber};
 use crate::env::{Disk, Rng};
 use std::{path::PathBuf, sync::Arc};
 
@@ -32,6 +33,40 @@ impl Stager {
     /// Draws what tells one history of page numbers from another.
     pub fn draw_lineage(&self) -> u64 {
         self.rng.next_u64()
+    }
+}
+
+/// A page file that is not open, and may be too damaged to open: all it can be is replaced.
+pub struct Damaged(Stager);
+
+impl Damaged {
+    pub fn new(disk: Arc<dyn Disk>, dir: PathBuf, options: Options, rng: Rng) -> Damaged {
+        let page_size = u64::from(options.page_size);
+        let segment_size = options.segment_size.max(page_size).next_multiple_of(page_size);
+        Damaged(Stager { disk, dir, page_size, segment_size, rng, commit: 1 })
+    }
+
+    pub fn stager(&self) -> &Stager {
+        &self.0
+    }
+
+    /// Lists what was staged and nothing else, in one durable step. The next open removes the rest.
+    pub async fn replace_by(&self, mut staged: Staged) -> Result<(), Error> {
+        let Stager { disk, dir, page_size, commit, .. } = &self.0;
+        let manifest = Manifest {
+            page_size: u32::try_from(*page_size).expect("it was one"),
+            synced: *commit,
+            next_page: staged.next_page,
+            next_commit: commit + 1,
+            segments: staged.made.iter().map(|made| made.listed.clone()).collect(),
+        };
+        // What a failed try left, if anything.
+        drop(disk.remove(&dir.join(manifest::NAME_NEW)).await);
+        staged.keep(disk, true);
+        manifest.write(&**disk, dir).await.map_err(|failed| {
+            staged.keep(disk, !failed.harmless);
+            failed.error
+        })
     }
 }
 

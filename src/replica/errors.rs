@@ -16,7 +16,7 @@ pub enum StartError {
     /// A peer knows this member as started.
     #[error("member {0:x} has already been bootstrapped")]
     AlreadyBootstrapped(u64),
-    /// An earlier run found rot in the store, and it is still there.
+    /// There is rot in the store, and no other member to ask for a whole one.
     #[error("{0}")]
     Rot(String),
     #[error("{0}")]

@@ -37,7 +37,7 @@ mod snapshots;
 mod tests;
 mod wire;
 
-pub use boot::stopped::StoppedMember;
+pub use boot::{rot::REPAIRED, stopped::StoppedMember};
 pub use errors::{ProposeError, ReadIndexError, StartError};
 pub use inbox::Progress;
 pub use options::{Bounds, Identity, Observer, Options, Step, Traffic, Way};
@@ -193,24 +193,8 @@ impl Replica {
 
     /// Waits until this member has applied an index that was confirmed by a
     /// quorum after this call began (I7). R14 for the times.
-    pub async fn read_index(&self) -> Result<(), ReadIndexError> {
-        let shared = &self.shared;
-        let _reader = shared.readers.enter();
-        let (read, confirmed) = oneshot::channel();
-        match shared.inbox.push(Input::Read(read)) {
-            Ok(()) => {}
-            Err(NotTaken::Full) => return Err(ReadIndexError::Timeout),
-            Err(NotTaken::Closed) => return Err(ReadIndexError::Stopped),
-        }
-        let index = confirmed.await.unwrap_or(Err(ReadIndexError::Stopped))?;
-        if shared.store.applied_index() >= index {
-            return Ok(());
-        }
-        tokio::select! {
-            biased;
-            () = shared.store.wait_applied(index) => Ok(()),
-            () = shared.loop_ended() => Err(ReadIndexError::Stopped),
-        }
+    pub fn read_index(&self) -> impl Future<Output = Result<(), ReadIndexError>> + Send {
+        self.shared.read_index()
     }
 
     pub fn status(&self) -> Status {
@@ -330,19 +314,27 @@ impl Replica {
     }
 
     /// Completes with the reason when the member stopped by itself (disk failure, broken invariant).
-    /// A member that cannot go on because of rot is out of service instead: see
-    /// [`Replica::out_of_service`].
+    /// A member that cannot go on because of rot is out of service instead (see
+    /// [`Replica::out_of_service`]) until it has a whole store again: then the reason is [`REPAIRED`].
     pub async fn failed(&self) -> String {
-        let mut failure = self.shared.failure.subscribe();
-        match failure.wait_for(Option::is_some).await {
-            Ok(_) if self.shared.store.rot().borrow().is_some() => {
-                crate::reached!("apply met the rot");
-                std::future::pending().await
+        let reason = |told: &tokio::sync::watch::Sender<Option<String>>| {
+            let mut told = told.subscribe();
+            async move {
+                let reason = told.wait_for(Option::is_some).await.expect("the sender lives in self");
+                reason.clone().expect("just waited for")
             }
-            Ok(failure) => failure.clone().expect("just waited for"),
-            // Unreachable: the sender lives in self. Nothing failed, then.
-            Err(_) => std::future::pending().await,
+        };
+        tokio::select! {
+            biased;
+            () = self.taken_out() => {}
+            failure = reason(&self.shared.failure) => {
+                if self.shared.store.rot().borrow().is_none() {
+                    return failure;
+                }
+                crate::reached!("apply met the rot");
+            }
         }
+        reason(&self.shared.after_rot).await
     }
 }
 

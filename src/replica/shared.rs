@@ -5,7 +5,7 @@ use super::{
         read_index::Readers,
         waiters::{RequestIds, Waiters},
     },
-    errors::ProposeError,
+    errors::{ProposeError, ReadIndexError},
     inbox::{Inbox, Input, NotTaken},
     options::{Bounds, Observer},
 };
@@ -111,6 +111,8 @@ pub struct Shared {
     pub failure: watch::Sender<Option<String>>,
     /// Why this member serves nobody any more, though it runs.
     pub out_of_service: watch::Sender<Option<Arc<str>>>,
+    /// Why such a member has no more reason to run.
+    pub after_rot: watch::Sender<Option<String>>,
     pub ended: watch::Sender<u8>,
     /// Held until the last part has ended.
     pub lock: Mutex<Option<Box<dyn Lock>>>,
@@ -154,6 +156,26 @@ impl Shared {
     pub async fn loop_ended(&self) {
         let mut ended = self.ended.subscribe();
         let _ = ended.wait_for(|ended| ended & Part::Loop as u8 != 0).await;
+    }
+
+    /// See [`super::Replica::read_index`].
+    pub async fn read_index(&self) -> Result<(), ReadIndexError> {
+        let _reader = self.readers.enter();
+        let (read, confirmed) = oneshot::channel();
+        match self.inbox.push(Input::Read(read)) {
+            Ok(()) => {}
+            Err(NotTaken::Full) => return Err(ReadIndexError::Timeout),
+            Err(NotTaken::Closed) => return Err(ReadIndexError::Stopped),
+        }
+        let index = confirmed.await.unwrap_or(Err(ReadIndexError::Stopped))?;
+        if self.store.applied_index() >= index {
+            return Ok(());
+        }
+        tokio::select! {
+            biased;
+            () = self.store.wait_applied(index) => Ok(()),
+            () = self.loop_ended() => Err(ReadIndexError::Stopped),
+        }
     }
 
     /// See [`super::Replica::transfer_leadership`].

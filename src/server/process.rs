@@ -4,7 +4,8 @@
 //! Exit status: 0 help and version, 1 any failure, 2 a command line that does
 //! not parse or a panic; after a clean stop the process dies by the signal
 //! (143, 130), or ends with 0 as the first process of a container, which no
-//! signal can kill. A signal before clients are served ends it at once.
+//! signal can kill. A signal before clients are served ends it at once. A member
+//! whose rotten store was replaced begins anew in the same process.
 
 use super::command_line::{CommandLine, Mistake};
 use super::config_file::{self, ConfigFile};
@@ -13,6 +14,7 @@ use super::values::Value;
 use super::{Config, Server, help, logging, start};
 use crate::env::{Env, os, process, signals::Signals, systemd};
 use crate::members::REMOVED;
+use crate::replica::REPAIRED;
 use signal_hook::consts::SIGTERM;
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -171,6 +173,7 @@ enum End {
     Failed,
     /// Taken out of the cluster: as it should be.
     Removed,
+    Repaired,
     BySignal(i32),
 }
 
@@ -182,12 +185,21 @@ fn run_member(config: Config, env: Env, init: Option<String>) -> ExitCode {
             return ExitCode::from(FAILURE);
         }
     };
+    let is_forced = config.force_new_cluster;
     let end = runtime.block_on(live(config, env, init));
     // Tasks that are left belong to connections that were cut off.
     runtime.shutdown_background();
     match end {
         End::Failed => ExitCode::from(FAILURE),
         End::Removed => ExitCode::SUCCESS,
+        End::Repaired => {
+            let error = match is_forced {
+                true => "--force-new-cluster is for one start only".to_owned(),
+                false => logging::plain(&process::begin_anew()),
+            };
+            tracing::error!(target: logging::FATAL, error, "the store is whole again: start the member anew");
+            ExitCode::from(FAILURE)
+        }
         End::BySignal(number) => die_by(number),
     }
 }
@@ -260,6 +272,10 @@ async fn tell(server: &Server, init: Option<String>, greeting: &str) -> Infallib
 }
 
 fn failed(reason: &str) -> End {
+    if reason == REPAIRED {
+        tracing::warn!(reason, "the member begins anew");
+        return End::Repaired;
+    }
     if reason == REMOVED {
         tracing::warn!(error = reason, "server error");
         tracing::warn!("data-dir used by this member must be removed");

@@ -78,7 +78,7 @@ pub use meter::{Figures, Meter};
 pub use postponed::Rest;
 pub use scrubber::Rot;
 pub use snapshot::SnapshotReader;
-pub use staging::{Incoming, Staging};
+pub use staging::{Incoming, Rotten, Staging};
 pub use view::{View, WholeView};
 
 use crate::machine::{Table, Unknown};
@@ -166,6 +166,10 @@ impl Default for Options {
 }
 
 impl Options {
+    fn sizes(&self) -> pagefile::Options {
+        pagefile::Options { page_size: self.page_size, segment_size: self.segment_size }
+    }
+
     /// Bytes of the table that a commit carries into newer pages at least, if any.
     fn table_step_bytes(&self) -> u64 {
         self.commit_bytes / 64
@@ -363,6 +367,12 @@ impl Store {
     /// Turns `Some` when a page was read twice and is damaged: this member must not serve on.
     pub fn rot(&self) -> tokio::sync::watch::Receiver<Option<Rot>> {
         self.shared.rot.subscribe()
+    }
+
+    /// Completes when its [`Applier`] is gone and all of its tasks have ended: nothing is listed any more.
+    pub async fn ended(&self) {
+        self.shared.until_closed().await;
+        self.shared.tasks.closed().await;
     }
 
     /// Completes with the reason when a task of the store cannot go on: the member must stop.

@@ -16,7 +16,7 @@ use super::{Error, Options, Position, Store, census, compactor, kind, readers, s
 use crate::env::{Env, task};
 use crate::machine::State;
 use crate::members::{Members, release::Release};
-use crate::pagefile::{self, PageFile, PageNumber, PageReader};
+use crate::pagefile::{PageFile, PageNumber, PageReader};
 use prost::Message;
 use quorate_proto::quorate::v1::StoreMark;
 use std::path::{Path, PathBuf};
@@ -66,6 +66,7 @@ impl Store {
         drop(task::spawn(still.writer.run(still.jobs)));
         // A thread of its own: what it takes from the others is what the system lets it.
         let (cleaner, requests) = (still.cleaner, still.requests);
+        let running = shared.tasks.subscribe();
         task::dedicated("quorate-store", async move {
             let tasks = [
                 task::spawn(compactor::run(shared.clone(), still.compactions)),
@@ -79,6 +80,7 @@ impl Store {
                 // A panic has ended the process already.
                 drop(one.await);
             }
+            drop(running);
         });
         Ok((still.store, still.applier, still.position))
     }
@@ -91,8 +93,8 @@ pub(super) async fn open(
     options: Options,
     initial: Members,
 ) -> Result<Still, Error> {
-    let sizes = pagefile::Options { page_size: options.page_size, segment_size: options.segment_size };
-    let (file, opened) = PageFile::open(env.disk.clone(), dir.clone(), sizes, env.rng.clone()).await?;
+    let (file, opened) =
+        PageFile::open(env.disk.clone(), dir.clone(), options.sizes(), env.rng.clone()).await?;
     if opened.torn_bytes > 0 {
         tracing::warn!(bytes = opened.torn_bytes, "cut off a torn tail of the store");
     }

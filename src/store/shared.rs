@@ -177,6 +177,8 @@ pub struct Shared {
     pub failure: watch::Sender<Option<String>>,
     /// Turns true when the writer has ended: so do all other tasks.
     pub closed: watch::Sender<bool>,
+    /// Has a receiver as long as those run.
+    pub tasks: watch::Sender<()>,
     /// Hears of every change of keys, under the state's lock.
     pub listener: OnceLock<Arc<dyn Listener>>,
     pub tally: Tally,
@@ -224,6 +226,7 @@ impl Shared {
             rot: watch::Sender::new(None),
             failure: watch::Sender::new(None),
             closed: watch::Sender::new(false),
+            tasks: watch::Sender::new(()),
             listener: OnceLock::new(),
             tally: Tally::default(),
             clock,

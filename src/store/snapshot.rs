@@ -56,6 +56,16 @@ impl SnapshotReader {
         self.committed.mark.clone()
     }
 
+    /// The same snapshot without the pages below `number`.
+    pub fn rest(&self, number: PageNumber) -> SnapshotReader {
+        let mut rest = self.clone();
+        rest.done |= number > self.committed.mark_page;
+        if let Some(scan) = &mut *rest.locked() {
+            scan.skip_to(number);
+        }
+        rest
+    }
+
     /// The next page, in the order of numbers; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<SnapshotPage>, Error> {
         if self.done {

@@ -8,15 +8,17 @@
 //! release does not know is refused, and nothing of what is served has changed. What is given up
 //! leaves no file.
 
-use super::shared::{Committed, Shared};
-use super::{Error, Position, Store, kind, table};
+use super::shared::Committed;
+use super::{Error, Options, Position, Store, kind, table};
+use crate::env::Env;
 use crate::machine::State;
-use crate::members::Members;
+use crate::members::{Members, release::Release};
 use crate::mvcc;
-use crate::pagefile::{CommitNumber, Label, Page, PageNumber, Stage, Staged};
+use crate::pagefile::{self, CommitNumber, Label, Page, PageNumber, Stage, Staged, Stager};
 use bytes::Bytes;
 use prost::Message;
 use quorate_proto::quorate::v1::{SnapshotPage, StoreMark};
+use std::path::PathBuf;
 
 /// No page number of a peer reaches this.
 const PAGE_NUMBER_END: u64 = 1 << 46;
@@ -69,7 +71,9 @@ fn refused(what: impl Into<String>) -> Error {
 impl Store {
     /// Begins to take a peer's snapshot, which ends with this mark.
     pub fn stage(&self, mark: Bytes) -> Result<Staging, Error> {
-        Staging::begin(&self.shared, mark)
+        let stager = self.shared.stager.as_ref().ok_or(Error::Closed)?;
+        let cluster = self.shared.state().members.cluster_id;
+        Staging::begin(stager, cluster, self.release(), mark)
     }
 
     /// Takes a snapshot that is there as a whole.
@@ -83,13 +87,32 @@ impl Store {
     }
 }
 
+/// A store with rot in it, which nobody has open: a peer's snapshot can take its place.
+pub struct Rotten {
+    file: pagefile::Damaged,
+    cluster: u64,
+    release: Release,
+}
+
+impl Rotten {
+    pub fn new(env: &Env, dir: PathBuf, options: &Options, cluster: u64) -> Rotten {
+        let file = pagefile::Damaged::new(env.disk.clone(), dir, options.sizes(), env.rng.clone());
+        Rotten { file, cluster, release: options.release }
+    }
+
+    /// As [`Store::stage`].
+    pub fn stage(&self, mark: Bytes) -> Result<Staging, Error> {
+        Staging::begin(self.file.stager(), self.cluster, self.release, mark)
+    }
+
+    /// One durable step, after which [`Store::open`] finds what came. The checkpoint is void by its lineage.
+    pub async fn replace_by(&self, incoming: Incoming) -> Result<(), Error> {
+        Ok(self.file.replace_by(incoming.staged).await?)
+    }
+}
+
 impl Staging {
-    fn begin(shared: &Shared, announced: Bytes) -> Result<Staging, Error> {
-        let stager = shared.stager.as_ref().ok_or(Error::Closed)?;
-        let (cluster, release) = {
-            let state = shared.state();
-            (state.members.cluster_id, state.release())
-        };
+    fn begin(stager: &Stager, cluster: u64, release: Release, announced: Bytes) -> Result<Staging, Error> {
         let mark = StoreMark::decode(announced.clone()).map_err(|error| refused(error.to_string()))?;
         let mut state = State::new(Members { cluster_id: cluster, ..Default::default() }).of_release(release);
         state.load_mark(&mark).map_err(Error::Snapshot)?;

@@ -191,7 +191,7 @@ impl World {
         }
     }
 
-    /// Rot at rest is found by the member that has it: it stops.
+    /// Rot at rest is found by the member that has it, which gets rid of it.
     pub(super) async fn find_rot(&mut self, ending: &mut Ending) {
         let scrub_ms = self.plan.head.sizes.scrub_ms;
         if scrub_ms == 0 || self.rotten_since.is_empty() {
@@ -205,7 +205,7 @@ impl World {
             if let Some(place) = left.first()
                 && now_ns() >= running.max(since) + bound
             {
-                let sentence = format!("n{number} serves on, though {place} rotted long ago");
+                let sentence = format!("n{number} has not got rid of {place}, which rotted long ago");
                 ending.violations.push(violation("ROT", sentence));
             }
         }
@@ -221,7 +221,7 @@ impl World {
 
     /// The cluster's version has followed its members, if all of them are there.
     pub(super) fn compare_releases(&self, ending: &mut Ending) {
-        let runs = |number: &usize| self.cluster.state(*number) == State::Up;
+        let runs = |number: &usize| self.cluster.stores.get(*number).is_some();
         let members: Vec<usize> =
             self.cluster.numbers().filter(|number| self.cluster.state(*number) != State::Away).collect();
         if !members.iter().all(runs) {

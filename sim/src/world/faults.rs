@@ -3,7 +3,7 @@
 use super::downgrade::{DOWN_STEP_MS, Downgrade};
 use super::{MS, World};
 use crate::clock::ClockSim;
-use crate::cluster::{DATA_DIR, DRIFT_PPM, INDEX_DIR, LOG_DIR, STORE_DIR, State};
+use crate::cluster::{DATA_DIR, DRIFT_PPM, INDEX_DIR, LOG_DIR, PEER_PORT, STORE_DIR, State};
 use crate::disk::{DiskSim, Faults};
 use crate::history::Bend;
 use crate::journal::note;
@@ -30,6 +30,7 @@ pub enum Act {
     Cut(Vec<(usize, usize)>),
     Mend(Vec<(usize, usize)>),
     Unbar(usize, usize),
+    Unfray(usize),
     /// Latency of the plan's sizes again.
     Latency,
     Loss,
@@ -63,6 +64,7 @@ impl World {
             Act::Resume(number) => self.cluster.resume(number),
             Act::Cut(links) => self.cut(&links),
             Act::Unbar(one, other) => self.cluster.cables.bar(one, other, false),
+            Act::Unfray(node) => self.cluster.cables.fray(node, PEER_PORT, None),
             Act::Mend(links) => links.iter().for_each(|(from, to)| self.cluster.cables.mend(*from, *to)),
             Act::Latency => self.plan_latency(),
             Act::Loss => self.cluster.cables.set_loss(0.0),
@@ -176,6 +178,11 @@ impl World {
                 self.cut(&links);
                 self.after(hold_ms, Act::Mend(links));
             }
+            Fault::Fray { whom, bytes, hold_ms } => {
+                let node = self.resolve(&whom) - 1;
+                self.cluster.cables.fray(node, PEER_PORT, Some(bytes as usize));
+                self.after(hold_ms, Act::Unfray(node));
+            }
             Fault::Bar { whom, hold_ms } => {
                 let (one, Some(leader)) = (self.resolve(&whom), self.leader()) else { return };
                 if one != leader {
@@ -235,7 +242,7 @@ impl World {
                 if let Some(place) = rot {
                     note(|| format!("n{number}: {place} rots"));
                     quorate::reached!("a store rotted while its member ran");
-                    self.cluster.damage(number);
+                    self.cluster.decay(number);
                     self.rotten_since.insert(number, now_ns());
                 }
             }

@@ -8,7 +8,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -26,6 +26,8 @@ struct State {
     cut: BTreeSet<(IpAddr, IpAddr)>,
     /// Something between them ends their connections and refuses new ones, though both live.
     barred: BTreeSet<(IpAddr, IpAddr)>,
+    /// Connections to these ports break once they have brought so many bytes.
+    frayed: BTreeMap<SocketAddr, usize>,
     /// Where each node lives, as far as known; keyed by the node id's text, as the id has no order.
     addresses: BTreeMap<String, IpAddr>,
 }
@@ -68,11 +70,27 @@ impl Links {
         self.0.lock().expect("no panic while links are locked").barred.contains(&(one, other))
     }
 
+    /// From now on each connection to this port breaks once it has brought so many bytes; `None`: no longer.
+    pub fn fray(&self, port: SocketAddr, bytes: Option<usize>) {
+        let mut state = self.0.lock().expect("no panic while links are locked");
+        match bytes {
+            Some(bytes) => state.frayed.insert(port, bytes),
+            None => state.frayed.remove(&port),
+        };
+    }
+
+    /// Bytes until a connection to this port breaks that has brought so many; `None`: it holds.
+    pub(super) fn left(&self, port: SocketAddr, brought: usize) -> Option<usize> {
+        let state = self.0.lock().expect("no panic while links are locked");
+        state.frayed.get(&port).map(|bytes| bytes.saturating_sub(brought))
+    }
+
     /// Heals everything.
     pub fn heal(&self) {
         let mut state = self.0.lock().expect("no panic while links are locked");
         state.cut.clear();
         state.barred.clear();
+        state.frayed.clear();
     }
 
     /// Whether nothing sent by `from` reaches `to`.

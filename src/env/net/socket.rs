@@ -122,7 +122,7 @@ mod simulated {
         net::links::{Links, RETRANSMIT},
         timer::Sleep,
     };
-    use std::{net::SocketAddr, task::ready, time::Duration};
+    use std::{net::SocketAddr, sync::Arc, task::ready, time::Duration};
 
     /// A connected simulated socket.
     pub struct Socket {
@@ -131,6 +131,9 @@ mod simulated {
         peer: SocketAddr,
         /// Bytes were written since the last flush.
         unflushed: bool,
+        links: Arc<Links>,
+        /// Bytes that were read.
+        brought: usize,
         /// The other side has ended the stream; its FIN arrives when this fires.
         end: Option<Pin<Box<Sleep>>>,
     }
@@ -144,7 +147,7 @@ mod simulated {
     impl Socket {
         pub(in crate::env::net) fn new(inner: TcpStream) -> io::Result<Socket> {
             let (local, peer) = (inner.local_addr()?, inner.peer_addr()?);
-            Ok(Socket { inner, local, peer, unflushed: false, end: None })
+            Ok(Socket { inner, local, peer, unflushed: false, links: Links::get(), brought: 0, end: None })
         }
 
         pub(in crate::env::net) fn local_address(&self) -> io::Result<SocketAddr> {
@@ -167,7 +170,7 @@ mod simulated {
             loop {
                 if let Some(end) = &mut self.end {
                     ready!(end.as_mut().poll(cx));
-                    if !Links::get().is_cut(self.peer.ip(), self.local.ip()) {
+                    if !self.links.is_cut(self.peer.ip(), self.local.ip()) {
                         return Poll::Ready(Ok(()));
                     }
                     crate::reached!("the end of a stream waits for a cut link");
@@ -176,6 +179,13 @@ mod simulated {
                 }
                 let before = buffer.filled().len();
                 ready!(Pin::new(&mut self.inner).poll_read(cx, buffer))?;
+                if let Some(left) = self.links.left(self.local, self.brought)
+                    && before + left < buffer.filled().len()
+                {
+                    buffer.set_filled(before + left);
+                    self.end = Some(Box::pin(Sleep::lasting(RETRANSMIT)));
+                }
+                self.brought += buffer.filled().len() - before;
                 if buffer.filled().len() > before || buffer.remaining() == 0 {
                     return Poll::Ready(Ok(()));
                 }
@@ -194,7 +204,7 @@ mod simulated {
         ) -> Poll<io::Result<usize>> {
             crate::trace!("wire", u64::from(self.local.port()) << 16 | u64::from(self.peer.port()), bytes);
             self.unflushed |= !bytes.is_empty();
-            if Links::get().is_barred(self.local.ip(), self.peer.ip()) {
+            if self.links.is_barred(self.local.ip(), self.peer.ip()) {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
             }
             Pin::new(&mut self.inner).poll_write(cx, bytes)
@@ -208,7 +218,7 @@ mod simulated {
             match ready!(Pin::new(&mut self.inner).poll_flush(cx)) {
                 // The other end is gone, but its reset cannot reach us: to us the
                 // bytes are merely on their way.
-                Err(_) if Links::get().is_apart(self.peer.ip(), self.local.ip()) => {
+                Err(_) if self.links.is_apart(self.peer.ip(), self.local.ip()) => {
                     crate::reached!("a write to a dead peer over a cut link");
                     Poll::Ready(Ok(()))
                 }

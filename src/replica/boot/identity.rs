@@ -47,6 +47,8 @@ const FILE_NEW: &str = "identity.new";
 const LOCK: &str = "lock";
 /// The log's directory.
 pub const LOG: &str = "log";
+/// The store's.
+pub const STORE: &str = "store";
 /// The version of this text; a later release reads this one too.
 const FORMAT: u32 = 1;
 /// Names of a real etcd's parts in the same place.

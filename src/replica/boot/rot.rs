@@ -1,8 +1,9 @@
-//! Rot in the store (I6): the member hands over, stops voting and serving, and stays up to say why.
+//! Rot in the store (I6): the member hands over, stops voting and serving, and says why until another
+//! member has given it a whole store ([`super::repair`]).
 //!
 //! What was found is written down beside the identity, so that the next start looks at the same page
-//! before it votes: a page that is still bad refuses the start with the same words, one that is well
-//! again (or gone) clears the note.
+//! before it votes: one that is well again (or gone) clears the note; with one that is still bad the store
+//! is replaced first, or, where there is no other member, the start is refused with the same words.
 //!
 //! ```text
 //! quorate rot 1
@@ -13,26 +14,30 @@
 //!
 //! **Never** tries to mend a page: the other members have the data.
 
-use crate::replica::{errors::StartError, shared::Shared};
+use super::{
+    identity::{self, Known, STORE},
+    repair::{self, Remains},
+};
+use crate::replica::{errors::StartError, options::Options, shared::Shared};
 use crate::{
     env::{
-        Disk,
+        Disk, Env,
         disk::{Open, put_in_place},
     },
+    members::Members,
     pagefile::{self, PageNumber},
-    store::{self, Rot, Store},
+    store::{self, Applier, Position, Rot, Store},
 };
 use bytes::Bytes;
-use std::{
-    io,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{io, path::Path, sync::Arc, time::Duration};
 
+/// Why a member ends that is to be started again at once.
+pub const REPAIRED: &str = "its rotten store was replaced by a whole one";
 pub const FILE: &str = "rot";
 const FORMAT: &str = "quorate rot 1";
 const LENGTH_MAX: u64 = 64 << 10;
+/// In one start: a disk that spoils all it is given is not worth the others' work.
+const REPAIRS_MAX: u32 = 4;
 
 /// What an earlier life found.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,15 +87,52 @@ async fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Note>, StartError> 
     })
 }
 
+/// Opens the store; one with rot in it is replaced first. `named`: the members that flags tell of.
+pub async fn open_whole(
+    env: &Env,
+    options: &Options,
+    known: &Known,
+    named: &Members,
+) -> Result<(Store, Applier, Position), StartError> {
+    let (disk, dir) = (&*env.disk, &options.dir);
+    let Known { member_id, cluster_id, .. } = *known;
+    for tries_left in (0..=REPAIRS_MAX).rev() {
+        let opened = Store::open(env, dir.join(STORE), options.store.clone(), known.as_members()).await;
+        let (error, remains) = match opened {
+            Ok((store, applier, position)) => {
+                let Err(error) = look_again(disk, dir, &store).await else {
+                    return Ok((store, applier, position));
+                };
+                drop(applier);
+                (error, Remains::of(&store, member_id, cluster_id).await)
+            }
+            Err(error) => {
+                let mut others = [known.as_members().others(member_id), named.others(member_id)].concat();
+                others.sort();
+                others.dedup();
+                (in_the_way(disk, dir, error).await, Remains { member_id, cluster_id, others, applied: 0 })
+            }
+        };
+        let is_alone = remains.others.is_empty() || options.force_new_cluster;
+        if !matches!(error, StartError::Rot(_)) || is_alone || tries_left == 0 {
+            return Err(error);
+        }
+        tracing::error!(%error, "there is rot in the store: this member starts once it has a whole one");
+        repair::replace_store(env, options, &remains).await?;
+        crate::reached!("a store repaired at the start");
+    }
+    unreachable!("the last try returns")
+}
+
 /// Why a store with a damaged page does not open: in the words of whoever found it first.
-pub async fn in_the_way(disk: &dyn Disk, dir: &Path, error: store::Error) -> StartError {
+async fn in_the_way(disk: &dyn Disk, dir: &Path, error: store::Error) -> StartError {
     let store::Error::PageFile(pagefile::Error::Rot { path, position, .. }) = &error else {
         return error.into();
     };
     let place = format!("{}: the page at byte {position},", path.display());
     match read(disk, &dir.join(FILE)).await {
         Ok(Some(note)) if note.found.contains(&place) => {
-            crate::reached!("start refused for rot that is still there");
+            crate::reached!("rot is still there at the next start");
             StartError::Rot(note.found)
         }
         _ => StartError::Rot(format!("rot in the store: {error}")),
@@ -98,13 +140,13 @@ pub async fn in_the_way(disk: &dyn Disk, dir: &Path, error: store::Error) -> Sta
 }
 
 /// Before this member votes: looks again at the page that an earlier life found rotten.
-pub async fn look_again(disk: &dyn Disk, dir: &Path, store: &Store) -> Result<(), StartError> {
+async fn look_again(disk: &dyn Disk, dir: &Path, store: &Store) -> Result<(), StartError> {
     let path = dir.join(FILE);
     let other = |error: io::Error| StartError::Other(format!("cannot remove {}: {error}", path.display()));
     let Some(note) = read(disk, &path).await? else { return Ok(()) };
     match store.verify(note.page).await {
         Err(rot) => {
-            crate::reached!("start refused for rot that is still there");
+            crate::reached!("rot is still there at the next start");
             Err(StartError::Rot(rot.to_string()))
         }
         Ok(()) => {
@@ -120,9 +162,8 @@ pub async fn look_again(disk: &dyn Disk, dir: &Path, store: &Store) -> Result<()
     }
 }
 
-/// Waits for rot and takes the member out, once; ends with the member. `within`: what handing over
-/// leadership may take.
-pub async fn watch(shared: Arc<Shared>, dir: PathBuf, within: Duration) {
+/// Waits for rot, takes the member out and has its store replaced, once; else ends with the member.
+pub async fn watch(shared: Arc<Shared>, options: Options) {
     let mut rot = shared.store.rot();
     // Rot that apply met is told before the loop ends for it.
     let found = tokio::select! {
@@ -130,11 +171,21 @@ pub async fn watch(shared: Arc<Shared>, dir: PathBuf, within: Duration) {
         found = rot.wait_for(Option::is_some) => found.ok().and_then(|found| found.clone()),
         () = shared.loop_ended() => None,
     };
-    if let Some(found) = found {
-        take_out(&shared, &dir, within, &found).await;
+    let Some(found) = found else { return };
+    take_out(&shared, &options.dir, 2 * options.election_timeout, &found).await;
+    let remains = Remains::of(&shared.store, shared.member_id, shared.cluster_id).await;
+    if remains.others.is_empty() {
+        return tracing::error!("there is no other member to give a whole store: restore a snapshot");
     }
+    let repaired = async {
+        let _lock = identity::claim(&*shared.env.disk, &options.dir).await?;
+        repair::replace_store(&shared.env, &options, &remains).await
+    };
+    let reason = repaired.await.map_or_else(|error| error.to_string(), |()| REPAIRED.to_owned());
+    shared.after_rot.send_replace(Some(reason));
 }
 
+/// `within`: what handing over leadership may take.
 async fn take_out(shared: &Shared, dir: &Path, within: Duration, rot: &Rot) {
     crate::reached!("member taken out for rot");
     let reason: Arc<str> = rot.to_string().into();
@@ -145,7 +196,7 @@ async fn take_out(shared: &Shared, dir: &Path, within: Duration, rot: &Rot) {
         first_page = rot.first.0,
         last_page = rot.last.0,
         error = %reason,
-        "rot in the store: this member hands over and serves nobody until it is stopped"
+        "rot in the store: this member hands over and serves nobody until it has a whole one"
     );
     // First of all: nobody gets another answer from here.
     shared.out_of_service.send_replace(Some(reason.clone()));

@@ -51,7 +51,6 @@ use crate::{
     env::{Env, net::Listener, task},
     log::Log,
     members::Members,
-    store::Store,
 };
 use std::sync::{Arc, Mutex, atomic::AtomicBool};
 use tokio::sync::{Notify, oneshot, watch};
@@ -71,13 +70,14 @@ pub async fn start(
     let least = options.max_request_bytes + MESSAGE_BYTES_MAX + FRAMING_BYTES;
     assert!(u64::from(options.frame_bytes_max) >= least, "a frame holds the largest message: {least} bytes");
 
-    let timing = peer_settings(&options, 0, 0);
+    let timing = PeerSettings::of(&options, 0, 0);
     let pulses = Arc::new(Pulses::default());
     let host = Arc::new(Host {
         env: env.clone(),
         pulses: pulses.clone(),
         beats_max: timing.beats_max,
         snapshot_beats_max: timing.snapshot_beats_max,
+        snapshot_send_rate: options.snapshot_send_rate,
         frame_bytes_max: options.frame_bytes_max,
         first_known: Mutex::new(Members::default()),
         blanks: Blanks::default(),
@@ -106,17 +106,6 @@ pub async fn start(
         }
     }
     started
-}
-
-fn peer_settings(options: &Options, member_id: u64, cluster_id: u64) -> PeerSettings {
-    let (heartbeat, election) = (options.heartbeat_interval, options.election_timeout);
-    let (connector, frame_bytes_max) = (options.connector.clone(), options.frame_bytes_max);
-    let bounds = options.bounds;
-    PeerSettings {
-        release: options.store.release,
-        snapshot_send_rate: options.snapshot_send_rate,
-        ..PeerSettings::new(member_id, cluster_id, heartbeat, election, connector, frame_bytes_max, bounds)
-    }
 }
 
 async fn start_behind(
@@ -157,12 +146,8 @@ async fn start_behind(
     };
     let first_known = known.as_members();
 
-    let opened = Store::open(&env, dir.join("store"), options.store.clone(), first_known.clone()).await;
-    let (store, mut applier, mut position) = match opened {
-        Ok(opened) => opened,
-        Err(error) => return Err(rot::in_the_way(disk, dir, error).await),
-    };
-    rot::look_again(disk, dir, &store).await?;
+    let (store, mut applier, mut position) =
+        rot::open_whole(&env, &options, &known, &identity.initial).await?;
     if options.force_new_cluster && !begins {
         position = survivor::go_on_alone(&env, &options, &known, &store, &mut applier, position).await?;
     }
@@ -208,6 +193,7 @@ async fn start_behind(
         stopping: AtomicBool::new(false),
         failure: watch::Sender::new(None),
         out_of_service: watch::Sender::new(None),
+        after_rot: watch::Sender::new(None),
         ended: watch::Sender::new(0),
         lock: Mutex::new(Some(lock)),
         env: env.clone(),
@@ -241,7 +227,7 @@ async fn start_behind(
 
     let dialer = Arc::new(Dialer {
         env: env.clone(),
-        settings: peer_settings(&options, member_id, cluster_id),
+        settings: PeerSettings::of(&options, member_id, cluster_id),
         inbox: inbox.clone(),
         pulses: host.pulses.clone(),
         own_urls: Mutex::default(),
@@ -258,6 +244,7 @@ async fn start_behind(
         inbox: inbox.clone(),
         store: store.clone(),
         clock: env.clock.clone(),
+        rng: env.rng.clone(),
         metrics: metrics.clone(),
     });
 
@@ -304,13 +291,13 @@ async fn start_behind(
     *host.serving.lock().expect("no panic while the host is locked") = Some(Serving {
         member_id,
         cluster_id,
-        receiving: Arc::new(Receiving::new(&shared)),
+        receiving: Receiving::start(&shared),
         store,
         shared: shared.clone(),
         inbox: inbox.clone(),
         asks: asks.clone(),
         peers,
     });
-    drop(task::spawn(rot::watch(shared.clone(), dir.clone(), 2 * options.election_timeout)));
+    drop(task::spawn(rot::watch(shared.clone(), options)));
     Ok((shared, asks))
 }

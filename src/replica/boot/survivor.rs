@@ -57,9 +57,7 @@ async fn refuse_for_a_majority(
     members: &Members,
 ) -> Result<(), StartError> {
     let voters = || members.members.values().filter(|member| !member.is_learner);
-    let (within, frame_bytes_max) = (options.election_timeout, options.frame_bytes_max);
-    let asking = Asking { from: 0, blank: 0, within, connector: options.connector.clone(), frame_bytes_max };
-    let answers = question::ask(env, &members.others(known.member_id), &asking).await;
+    let answers = question::ask(env, &members.others(known.member_id), &Asking::of(options)).await;
     let is_living = |(id, answer): &&(u64, question::Answer)| {
         answer.members.cluster_id == known.cluster_id
             && answer.standing != Standing::Blank

@@ -1,8 +1,8 @@
 //! The receiving side of peers: what arrives on the peers' listeners.
 //!
-//! Serves four kinds of connections: raft messages, forwarded requests and other questions; snapshots; questions
-//! for a hash; and questions about the membership, which are answered from the first moment on, also by a member
-//! that is not started yet (so that members of a new cluster do not wait for each other). Every
+//! Serves four kinds of connections: raft messages, forwarded requests and other questions; snapshots, sent or asked for;
+//! questions for a hash; and questions about the membership, which are answered from the first moment on, also by a
+//! member that is not started yet (so that members of a new cluster do not wait for each other). Every
 //! connection has a pulse, and there is a bound on how many there are (I10). **Never** lets into
 //! raft what another member than the greeted one says.
 
@@ -12,7 +12,7 @@ use crate::replica::{
     inbox::{Inbox, Input, NotTaken},
     options::Traffic,
     shared::Shared,
-    snapshots::receive::{self, Receiving},
+    snapshots::{receive::Receiving, repair},
     wire::{
         frame::{self, FrameReader},
         hello::{self, PROTOCOL_VERSION},
@@ -43,8 +43,6 @@ use tokio::io::{AsyncWrite, WriteHalf};
 const CONNECTIONS_MAX: usize = 256;
 /// After so many beats without an answer to a ping the peer is given a sign, as long as anything arrives.
 const QUIET_BEATS_MAX: u32 = 2;
-/// A page holds one record at least, however long.
-const SNAPSHOT_FRAME_BYTES_MAX: u32 = 2 << 30;
 
 /// What a started member serves its peers with.
 #[derive(Clone)]
@@ -65,6 +63,7 @@ pub struct Host {
     pub pulses: Arc<Pulses>,
     pub beats_max: u32,
     pub snapshot_beats_max: u32,
+    pub snapshot_send_rate: u64,
     pub frame_bytes_max: u32,
     /// What a member that has not started yet says of the cluster.
     pub first_known: Mutex<Members>,
@@ -189,9 +188,12 @@ impl Host {
             (Purpose::Snapshot, Some(serving)) => {
                 // Pages may be slow to come and to install.
                 pulse.allow(self.snapshot_beats_max);
-                // Values may be longer than requests are allowed to be now.
-                reader.allow(SNAPSHOT_FRAME_BYTES_MAX);
-                receive::receive(&mut reader, &mut writer, hello.from, &serving.receiving, pulse).await
+                serving.receiving.receive(&mut reader, &mut writer, hello.from, pulse).await
+            }
+            (Purpose::Repair, Some(serving)) => {
+                pulse.allow(self.snapshot_beats_max);
+                let rate = self.snapshot_send_rate;
+                repair::give((&mut reader, &mut writer), hello.from, &serving.shared, rate, pulse).await
             }
             (Purpose::Hash, Some(serving)) => {
                 hash::answer(&mut reader, &mut writer, &serving.store, &*self.env.clock, pulse).await

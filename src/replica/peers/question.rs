@@ -13,6 +13,7 @@ use crate::{
         net::{Connector, Endpoint},
     },
     members::Members,
+    replica::options::Options,
 };
 use futures::future::join_all;
 pub use quorate_proto::quorate::v1::cluster_answer::Standing;
@@ -40,6 +41,14 @@ pub struct Asking {
     pub within: Duration,
     pub connector: Connector,
     pub frame_bytes_max: u32,
+}
+
+impl Asking {
+    /// As nobody in particular, for an election timeout.
+    pub fn of(options: &Options) -> Asking {
+        let (within, frame_bytes_max) = (options.election_timeout, options.frame_bytes_max);
+        Asking { from: 0, blank: 0, within, connector: options.connector.clone(), frame_bytes_max }
+    }
 }
 
 /// Asks at each of `urls` and returns who answered with what, in their order.

@@ -1,16 +1,24 @@
-//! Whole state, to a member that fell behind and from one that leads.
+//! Whole state, from who leads to a member that fell behind, and from anybody to one whose store rots.
 //!
 //! **Invariants.** The index that a snapshot names is the one its pages end with; one comes in at a
 //! time, one goes to each peer at a time; raft hears of every end.
 
+mod pages;
 pub mod receive;
+pub mod repair;
 pub mod send;
 
 use crate::{
     env::{Clock, Moment},
     replica::options::{Observer, Step, Traffic, Way},
 };
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
+
+/// For so long after its connection broke, a snapshot goes on where it was.
+const RESUME_WITHIN: Duration = Duration::from_secs(30);
+/// Refusals that both ends know.
+const BUSY: &str = "another snapshot is coming in";
+const NOT_KEPT: &str = "nothing is kept of that snapshot";
 
 /// A snapshot on its way, as metrics see it: dropped before it arrived, it failed.
 struct Passage {

@@ -3,43 +3,39 @@
 //!
 //! Promises: the snapshot's index, term and configuration are those of the pages that are sent
 //! (raft may have asked for an older one; a newer one serves as well); raft hears of every end, good
-//! or bad; one at a time for each peer. A peer that makes no step for long is given up; one that
-//! refuses is tried again, at a growing distance.
+//! or bad; one at a time for each peer. When a connection breaks, the next one goes on behind what the
+//! peer has. A peer that makes no step for long is given up; one that refuses is tried again, at a
+//! growing distance.
 
-use super::{Passage, receive::checksum};
+use super::{
+    BUSY, NOT_KEPT, Passage, RESUME_WITHIN,
+    pages::{self, Failure, Pace},
+};
 use crate::replica::{
     inbox::{Inbox, Input},
     options::{Observer, Way},
     wire::{
-        frame::{self, FrameReader},
-        hello::{self, NotWelcome, PROTOCOL_VERSION},
+        frame,
+        hello::NotWelcome,
         message,
         pulse::{Pulse, Pulses},
         settings::PeerSettings,
     },
 };
 use crate::{
-    env::{
-        Clock, Moment,
-        net::{Endpoint, Stream},
-        task,
-    },
+    env::{Clock, Moment, Rng, net::Endpoint, task},
+    pagefile::PageNumber,
     store::{SnapshotReader, Store},
 };
-use bytes::BytesMut;
-use quorate_proto::quorate::v1::{
-    Hello, SnapshotBegin, SnapshotEnd, SnapshotPage, frame::Body, hello::Purpose,
-};
+use quorate_proto::quorate::v1::{SnapshotBegin, SnapshotProgress, frame::Body, hello::Purpose};
 use raft::eraftpb::Message;
 use std::{
     collections::BTreeMap,
+    io,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
-use tokio::{
-    io::{AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf},
-    sync::mpsc,
-};
+use tokio::sync::mpsc;
 
 /// Jobs that wait; more peers than this at once are told to come again.
 const JOBS_MAX: usize = 16;
@@ -47,8 +43,6 @@ const JOBS_MAX: usize = 16;
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 /// ... up to this.
 const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(16);
-/// Pages are written in batches of about this size.
-const BATCH_BYTES: usize = 256 << 10;
 
 /// What every job needs.
 #[derive(Clone)]
@@ -58,6 +52,7 @@ pub struct Sender {
     pub inbox: Arc<Inbox>,
     pub store: Store,
     pub clock: Arc<dyn Clock>,
+    pub rng: Rng,
     pub metrics: Arc<dyn Observer>,
 }
 
@@ -121,29 +116,24 @@ impl SnapshotDesk {
     }
 }
 
-/// Why a snapshot did not arrive.
-enum Failure {
-    /// The receiver will not have it, for now.
-    Refused(String),
-    Broken(String),
-}
-
-impl From<String> for Failure {
-    fn from(what: String) -> Failure {
-        Failure::Broken(what)
-    }
+/// One snapshot on its way, over as many connections as it takes.
+struct Transfer {
+    id: u64,
+    to: u64,
+    addresses: Vec<Endpoint>,
+    /// Stays at its beginning.
+    snapshot: SnapshotReader,
+    /// Until it has left.
+    begin: Option<SnapshotBegin>,
+    /// What the peer said it has.
+    progress: SnapshotProgress,
 }
 
 impl Sender {
     async fn carry_out(self, job: Job, sending: Sendings) {
         let to = job.message.to;
-        let pulse = self.pulses.start(self.settings.snapshot_beats_max);
         let passage = Passage::begin(to, Way::Out, &self.metrics, &self.clock);
-        let sent = tokio::select! {
-            biased;
-            sent = self.send(job, &pulse) => sent,
-            () = pulse.ended() => Err("no step for too long".to_owned().into()),
-        };
+        let sent = self.send(job).await;
         let member = format!("{to:x}");
         let mut refused = false;
         match &sent {
@@ -152,13 +142,11 @@ impl Sender {
                 crate::reached!("snapshot sent");
                 tracing::info!(to = member, bytes, "sent database snapshot to peer");
             }
-            Err(Failure::Broken(error)) => {
-                tracing::warn!(to = member, error, "failed to send database snapshot");
-            }
-            Err(Failure::Refused(error)) => {
+            Err(Failure::Refused(error)) if error != NOT_KEPT => {
                 tracing::warn!(to = member, error, "the peer refuses a database snapshot");
                 refused = true;
             }
+            Err(error) => tracing::warn!(to = member, %error, "failed to send database snapshot"),
         }
         if let Some(sending) = locked(&sending).get_mut(&to) {
             sending.busy = false;
@@ -173,11 +161,11 @@ impl Sender {
         self.inbox.push_always(Input::SnapshotSent { to, delivered: sent.is_ok() });
     }
 
-    async fn send(&self, job: Job, pulse: &Pulse) -> Result<u64, Failure> {
+    async fn send(&self, job: Job) -> Result<u64, Failure> {
         let Job { mut message, addresses } = job;
         let to = message.to;
         let asked = message.get_snapshot().get_metadata().index;
-        let snapshot = self.store.snapshot().await.map_err(|error| error.to_string())?;
+        let snapshot = self.store.snapshot().await?;
         let position = snapshot.position.clone();
         assert!(position.index >= asked, "raft was offered only what a commit holds");
         message.set_snapshot(message::snapshot(
@@ -185,130 +173,65 @@ impl Sender {
             position.term,
             message::conf_state_from_wire(&position.conf_state),
         ));
-        let (mut reader, mut writer) = self.reach(to, &addresses).await?;
-        pulse.heard();
+        let id = self.rng.next_u64();
+        let message = Some(message::to_wire(&message));
+        let begin = Some(SnapshotBegin { message, mark: snapshot.mark(), transfer: id });
+        self.persist(Transfer { id, to, addresses, snapshot, begin, progress: SnapshotProgress::default() })
+            .await
+    }
 
-        let begin = SnapshotBegin { message: Some(message::to_wire(&message)), mark: snapshot.mark() };
-        let rate = self.settings.snapshot_send_rate;
-        let pace = Pace { clock: &*self.clock, rate, due: self.clock.now() };
-        let mut sending = std::pin::pin!(pages(begin, snapshot, &mut writer, pulse, pace));
-        let mut bytes = None;
+    /// Tries again for as long as that brings the transfer further.
+    async fn persist(&self, mut transfer: Transfer) -> Result<u64, Failure> {
+        let mut until = None;
         loop {
-            // What the other end says counts first: it may refuse early.
-            let body = tokio::select! {
+            let (had, resumes) = (transfer.progress, transfer.begin.is_none());
+            let pulse = self.pulses.start(self.settings.snapshot_beats_max);
+            let sent = tokio::select! {
                 biased;
-                body = reader.expect() => body.map_err(|error| error.to_string())?,
-                sent = &mut sending, if bytes.is_none() => {
-                    bytes = Some(sent?);
-                    continue;
-                }
+                sent = self.over_one_connection(&mut transfer, &pulse) => sent,
+                () = pulse.ended() => Err(Failure::silence()),
             };
-            pulse.heard();
-            match (body, bytes) {
-                (Body::Ping(_), _) => {}
-                (Body::SnapshotAnswer(word), Some(bytes)) if word.is_empty() => return Ok(bytes),
-                (Body::SnapshotAnswer(word), _) => return Err(Failure::Refused(word)),
-                _ => return Err("a frame that does not belong in a snapshot".to_owned().into()),
+            let may_be_kept = match &sent {
+                // What a process had goes with it.
+                Err(Failure::Broken(error)) => {
+                    transfer.begin.is_none() && error.kind() != io::ErrorKind::ConnectionRefused
+                }
+                // It has not seen the end of the last connection yet.
+                Err(Failure::Refused(word)) => resumes && word == BUSY,
+                Ok(_) | Err(Failure::Store(_)) => false,
+            };
+            let now = self.clock.now();
+            until = until.filter(|_| transfer.progress == had);
+            if !may_be_kept || self.pulses.is_stopped() || now >= *until.get_or_insert(now + RESUME_WITHIN) {
+                return sent;
             }
+            self.clock.sleep(self.settings.ping_interval).await;
         }
     }
 
-    /// A connection to whichever of its addresses answers, with the greetings behind it.
-    async fn reach(&self, to: u64, addresses: &[Endpoint]) -> Result<(Incoming, WriteHalf<Stream>), Failure> {
-        let mut last = "its address is not known".to_owned();
-        for address in addresses {
-            match self.greet(to, address).await {
-                Ok(greeted) => return Ok(greeted),
-                Err(error) => last = error.to_string(),
+    async fn over_one_connection(&self, transfer: &mut Transfer, pulse: &Pulse) -> Result<u64, Failure> {
+        let reached = self.settings.reach(transfer.to, &transfer.addresses, Purpose::Snapshot).await;
+        let (mut reader, mut writer) = reached.map_err(|error| match error {
+            NotWelcome::Io(error) => error,
+            error => io::Error::new(io::ErrorKind::ConnectionRefused, error),
+        })?;
+        pulse.heard();
+        if let Some(begin) = transfer.begin.take() {
+            frame::write(&mut writer, Body::SnapshotBegin(begin)).await?;
+        } else {
+            frame::write(&mut writer, Body::SnapshotResume(transfer.id)).await?;
+            transfer.progress = match reader.expect().await? {
+                Body::SnapshotProgress(progress) => progress,
+                body => return Err(Failure::unexpected(body)),
+            };
+            let (to, pages) = (format!("{:x}", transfer.to), transfer.progress.pages);
+            if pages > 0 {
+                crate::reached!("snapshot resumed");
+                tracing::info!(to, pages, "database snapshot goes on behind the pages that the peer has");
             }
         }
-        Err(last.into())
-    }
-
-    async fn greet(&self, to: u64, address: &Endpoint) -> Result<(Incoming, WriteHalf<Stream>), NotWelcome> {
-        let stream = self.settings.connector.connect(address, self.settings.connect_timeout).await?;
-        let (reader, mut writer) = tokio::io::split(stream);
-        let mut reader = FrameReader::new(reader, self.settings.frame_bytes_max);
-        let hello = Hello {
-            protocol_version: PROTOCOL_VERSION,
-            cluster_id: self.settings.cluster_id,
-            from: self.settings.member_id,
-            to,
-            purpose: Purpose::Snapshot as i32,
-            ..Hello::default()
-        };
-        hello::greet(&mut reader, &mut writer, hello, address.name()).await?;
-        Ok((reader, writer))
-    }
-}
-
-/// What the other end says.
-type Incoming = FrameReader<ReadHalf<Stream>>;
-
-/// What a late batch may make up for: beyond it, a peer that was slow for a while would get the rest at once.
-const PACE_SLACK: Duration = Duration::from_millis(100);
-
-/// How fast a snapshot goes: a member that joins shares disk and wire with those that serve.
-struct Pace<'a> {
-    clock: &'a dyn Clock,
-    /// Bytes a second; 0: no limit.
-    rate: u64,
-    /// When what was sent so far should have left.
-    due: Moment,
-}
-
-impl Pace<'_> {
-    /// Waits after a batch of so many bytes until the next one may leave.
-    async fn keep(&mut self, bytes: usize) {
-        if self.rate == 0 {
-            return;
-        }
-        let now = self.clock.now();
-        let late = now.since(self.due).saturating_sub(PACE_SLACK);
-        self.due = self.due + late + Duration::from_secs_f64(bytes as f64 / self.rate as f64);
-        let early = self.due.since(now);
-        if !early.is_zero() {
-            crate::reached!("a snapshot keeps its pace");
-            self.clock.sleep(early).await;
-        }
-    }
-}
-
-/// Writes all pages; returns the bytes they hold.
-async fn pages<W: AsyncWrite + Unpin>(
-    begin: SnapshotBegin,
-    mut snapshot: SnapshotReader,
-    writer: &mut W,
-    pulse: &Pulse,
-    mut pace: Pace<'_>,
-) -> Result<u64, String> {
-    let mut buffer = BytesMut::new();
-    let (mut sum, mut sent, mut bytes) = (0, 0_u64, 0_u64);
-    frame::encode(Body::SnapshotBegin(begin), &mut buffer);
-    loop {
-        let page: Option<SnapshotPage> = snapshot.next().await.map_err(|error| error.to_string())?;
-        let last = page.is_none();
-        match page {
-            Some(page) => {
-                sum = checksum(sum, &page);
-                sent += 1;
-                bytes += page.payload.len() as u64;
-                frame::encode(Body::SnapshotPage(page), &mut buffer);
-            }
-            None => {
-                frame::encode(Body::SnapshotEnd(SnapshotEnd { crc32c: sum, pages: sent }), &mut buffer);
-            }
-        }
-        if last || buffer.len() >= BATCH_BYTES {
-            writer.write_all(&buffer).await.map_err(|error| error.to_string())?;
-            writer.flush().await.map_err(|error| error.to_string())?;
-            pulse.heard();
-            if last {
-                return Ok(bytes);
-            }
-            pace.keep(buffer.len()).await;
-            pulse.heard();
-            buffer.clear();
-        }
+        let rest = transfer.snapshot.rest(PageNumber(transfer.progress.next));
+        let pace = Pace::new(&*self.clock, self.settings.snapshot_send_rate);
+        pages::deliver(rest, transfer.progress, (&mut reader, &mut writer), pulse, pace).await
     }
 }

@@ -1,12 +1,21 @@
 //! How this member talks to others: who it is to them, how often it gives a sign, how long it waits
 //! for one; and where they are.
 
-use crate::{
-    env::net::{Connector, Endpoint},
-    members::{Member, release::Release},
-    replica::options::Bounds,
+use super::{
+    frame::FrameReader,
+    hello::{self, NotWelcome, PROTOCOL_VERSION},
 };
-use std::time::Duration;
+use crate::{
+    env::net::{Connector, Endpoint, Stream},
+    members::{Member, release::Release},
+    replica::options::{Bounds, Options},
+};
+use quorate_proto::quorate::v1::{Hello, hello::Purpose};
+use std::{io, time::Duration};
+use tokio::io::{ReadHalf, WriteHalf};
+
+/// Both ways of a connection, with the greetings behind it.
+pub type Greeted = (FrameReader<ReadHalf<Stream>>, WriteHalf<Stream>);
 
 /// How this member talks to others.
 #[derive(Clone, Debug)]
@@ -56,6 +65,58 @@ impl PeerSettings {
             bounds,
             release: Release::OWN,
         }
+    }
+
+    pub fn of(options: &Options, member_id: u64, cluster_id: u64) -> PeerSettings {
+        let (heartbeat, election) = (options.heartbeat_interval, options.election_timeout);
+        let (connector, frame_bytes_max) = (options.connector.clone(), options.frame_bytes_max);
+        let bounds = options.bounds;
+        PeerSettings {
+            release: options.store.release,
+            snapshot_send_rate: options.snapshot_send_rate,
+            ..PeerSettings::new(
+                member_id,
+                cluster_id,
+                heartbeat,
+                election,
+                connector,
+                frame_bytes_max,
+                bounds,
+            )
+        }
+    }
+
+    /// A connection to whichever of a member's addresses answers. The caller bounds the time.
+    pub async fn reach(
+        &self,
+        to: u64,
+        addresses: &[Endpoint],
+        purpose: Purpose,
+    ) -> Result<Greeted, NotWelcome> {
+        let mut reached = Err(io::Error::other("its address is not known").into());
+        for address in addresses {
+            reached = self.greet(to, address, purpose).await;
+            if reached.as_ref().err().is_none_or(NotWelcome::is_removed) {
+                break;
+            }
+        }
+        reached
+    }
+
+    async fn greet(&self, to: u64, address: &Endpoint, purpose: Purpose) -> Result<Greeted, NotWelcome> {
+        let stream = self.connector.connect(address, self.connect_timeout).await?;
+        let (reader, mut writer) = tokio::io::split(stream);
+        let mut reader = FrameReader::new(reader, self.frame_bytes_max);
+        let hello = Hello {
+            protocol_version: PROTOCOL_VERSION,
+            cluster_id: self.cluster_id,
+            from: self.member_id,
+            to,
+            purpose: purpose as i32,
+            ..Hello::default()
+        };
+        hello::greet(&mut reader, &mut writer, hello, address.name()).await?;
+        Ok((reader, writer))
     }
 }
 

@@ -188,6 +188,7 @@ impl FaultDraw<'_> {
             FaultKind::SpoilIndex => Fault::SpoilIndex { whom, gone: self.dice.chance(0.5) },
             FaultKind::Defragment => Fault::Defragment { whom },
             FaultKind::Relieve => Fault::Relieve { wipe: self.dice.chance(0.6) },
+            FaultKind::Fray => Fault::Fray { whom, bytes: self.dice.between(2_000, 40_000), hold_ms },
             FaultKind::Bar => {
                 let nth = self.dice.between(1, self.scenario.members as u64 - 1) as usize;
                 Fault::Bar { whom: Whom::Follower(nth), hold_ms }
