@@ -220,3 +220,36 @@ async fn a_member_does_not_start_on_an_old_copy_of_its_directory() {
     let log = cluster.log(follower);
     assert!(log.contains("the data directory is older than its member"), "{log}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_directory_of_another_member_or_cluster_does_no_harm() {
+    let (mut cluster, mut foreign) = (Cluster::new("mixed-up", 3), Cluster::new("foreign", 1));
+    for member in [2, 0, 1] {
+        cluster.ready(member).await;
+    }
+    foreign.ready(0).await;
+    foreign.terminate(0);
+    cluster.terminate(1);
+    cluster.kill(2);
+    let (second, third) = (cluster.root.join("m1"), cluster.root.join("m2"));
+    std::fs::remove_dir_all(&third).unwrap();
+
+    std::fs::rename(&second, &third).unwrap();
+    cluster.start(2);
+    assert_eq!(cluster.ended(2).code(), Some(1));
+    assert!(cluster.log(2).contains("the data directory belongs to member"), "{}", cluster.log(2));
+    std::fs::rename(&third, &second).unwrap();
+    cluster.start(1);
+
+    // As in etcd it runs, as what it was; the others have nothing to do with it.
+    std::fs::rename(foreign.root.join("m0"), &third).unwrap();
+    cluster.start(2);
+    cluster.ready(2).await;
+    let begun = Instant::now();
+    while !cluster.log(2).contains("request cluster ID mismatch") {
+        assert!(begun.elapsed() < processes::PATIENCE, "{}", cluster.log(2));
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    processes::put_through(&cluster.connect(&[0]), "ours", "1").await;
+    assert!(cluster.connect(&[2]).range(get("ours")).await.unwrap().kvs.is_empty());
+}

@@ -197,24 +197,21 @@ async fn members_that_agree_raise_no_alarm() {
 }
 
 /// The file of a member's store that holds `text`, and where.
-fn find(cluster: &Cluster, member: usize, text: &[u8]) -> (PathBuf, usize) {
+fn find(cluster: &Cluster, member: usize, text: &[u8]) -> Option<(PathBuf, usize)> {
     let store = cluster.root.join(format!("m{member}/member/store"));
     let files = std::fs::read_dir(&store).unwrap().map(|entry| entry.unwrap().path());
-    files
-        .filter(|path| path.extension().is_some_and(|kind| kind == "seg"))
-        .find_map(|path| {
-            let bytes = std::fs::read(&path).unwrap();
-            let at = bytes.windows(text.len()).position(|window| window == text)?;
-            Some((path, at))
-        })
-        .expect("a segment holds what was put")
+    files.filter(|path| path.extension().is_some_and(|kind| kind == "seg")).find_map(|path| {
+        let bytes = std::fs::read(&path).ok()?;
+        let at = bytes.windows(text.len()).position(|window| window == text)?;
+        Some((path, at))
+    })
 }
 
 /// Writes another value into the store of a member that is stopped, under a checksum that fits: what no
 /// checksum can find. The offsets are those of the page format, `src/pagefile/mod.rs`.
 fn lie(cluster: &Cluster, member: usize, text: &[u8], other: &[u8]) {
     assert_eq!(text.len(), other.len());
-    let (path, at) = find(cluster, member, text);
+    let (path, at) = find(cluster, member, text).expect("a segment holds what was put");
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[at..at + other.len()].copy_from_slice(other);
     let page =
@@ -260,7 +257,7 @@ async fn a_member_that_holds_something_else_is_named() {
 /// Flips a bit of a page of the store of a member, somewhere in the middle of what was written; gives
 /// the file and the place.
 fn rot(cluster: &Cluster, member: usize) -> (PathBuf, u64) {
-    let (segment, at) = find(cluster, member, b"rotten-50");
+    let (segment, at) = find(cluster, member, b"rotten-50").expect("a segment holds what was put");
     flip(&segment, at as u64);
     (segment, at as u64)
 }
@@ -336,6 +333,12 @@ async fn about_to_rot(name: &str, members: usize) -> Cluster {
     let first = cluster.connect(&[0]);
     for number in 0..100 {
         processes::put_through(&first, &format!("rotten-{number}"), &"v".repeat(5_000)).await;
+    }
+    // Damage is told from a torn tail once a later commit says that it was synced (I6).
+    for text in ["next commit", "last commit"] {
+        processes::put_through(&first, "later", text).await;
+        let is_stored = |member| find(&cluster, member, text.as_bytes()).is_some();
+        until("a commit of each store", async || (0..members).all(is_stored)).await;
     }
     cluster
 }

@@ -33,6 +33,7 @@ use std::{
     },
     time::Duration,
 };
+use tokio::sync::Notify;
 
 /// Where every member listens for clients.
 pub const CLIENT_PORT: u16 = 2379;
@@ -48,6 +49,8 @@ pub const NEXT_RELEASE: Release = Release { major: Release::OWN.major, minor: Re
 const NEWS_EACH: Duration = Duration::from_secs(1);
 /// Why a release does not start: the store may be behind what the cluster has agreed on since.
 const TOO_OLD: &str = "invalid downgrade";
+/// Why a member ended that was asked to.
+const STOPPED: &str = "as it was asked";
 /// Why a member does not join that hears nobody, or only who does not know of it yet. It ends, as etcd's does;
 /// who started it starts it again.
 const NOT_JOINED: [&str; 3] =
@@ -74,7 +77,7 @@ pub struct Exit {
 #[derive(Default)]
 pub struct Exits {
     list: Mutex<Vec<Exit>>,
-    bell: tokio::sync::Notify,
+    bell: Notify,
 }
 
 impl Exits {
@@ -142,6 +145,8 @@ struct Member {
     forced: Arc<AtomicBool>,
     /// Its machine was brought back to the older release.
     older: Arc<AtomicBool>,
+    /// Asks it to stop, if it has started.
+    stop: Arc<Notify>,
 }
 
 /// All members, and the cables that join them and their clients.
@@ -295,6 +300,7 @@ async fn live(
     exits: Arc<Exits>,
     stores: Stores,
     forced: Arc<AtomicBool>,
+    stop: Arc<Notify>,
     has_news: bool,
 ) {
     let has_news = has_news && config.store.release == NEXT_RELEASE;
@@ -313,7 +319,14 @@ async fn live(
             if has_news {
                 drop(madsim::task::spawn(write_news(replica.clone())));
             }
-            server.failed().await
+            tokio::select! {
+                biased;
+                reason = server.failed() => reason,
+                () = stop.notified() => {
+                    server.stop().await;
+                    STOPPED.to_owned()
+                }
+            }
         }
         Err(error) => format!("did not start: {error}"),
     };
@@ -341,6 +354,8 @@ impl Cluster {
             let (joins, forced) = (Arc::<Mutex<String>>::default(), Arc::<AtomicBool>::default());
             let older = Arc::<AtomicBool>::default();
             let (joining, forcing, brought_back) = (joins.clone(), forced.clone(), older.clone());
+            let stop = Arc::<Notify>::default();
+            let stopping = stop.clone();
             let comes_down = head.comes_down;
             // From some life on it runs the next release.
             let upgraded = Dice::new(&format!("{scenario} release of member {number}"), seed).between(2, 5);
@@ -361,7 +376,8 @@ impl Cluster {
                     config.initial_cluster = initial;
                 }
                 config.force_new_cluster = forcing.load(Relaxed);
-                live(config, number, life, seed, told.clone(), shown.clone(), forcing.clone(), comes_down)
+                let (forced, stop) = (forcing.clone(), stopping.clone());
+                live(config, number, life, seed, told.clone(), shown.clone(), forced, stop, comes_down)
             };
             // The name must resolve before the first member starts.
             let node = handle.create_node().name(name(number)).ip(ip).init(init).build();
@@ -386,6 +402,7 @@ impl Cluster {
                 joins,
                 forced,
                 older,
+                stop,
             });
         }
         let dice = Dice::new(&format!("{} cluster", head.scenario), head.seed);
@@ -424,6 +441,11 @@ impl Cluster {
     /// From now on in this life, the member may stop by itself.
     pub fn excuse(&mut self, number: usize) {
         self.member(number).excused = true;
+    }
+
+    /// As by SIGTERM.
+    pub fn ask_to_stop(&mut self, number: usize) {
+        self.member(number).stop.notify_waiters();
     }
 
     /// Kills a member that runs; `false` if it does not.
@@ -584,7 +606,7 @@ impl Cluster {
             return self.kill(exit.member, false);
         }
         let damaged = member.damaged;
-        let excused = member.excused;
+        let excused = member.excused || exit.reason == STOPPED;
         // Its disk may have become full while it was about to start.
         let left = member.leaves && exit.reason.ends_with(REMOVED);
         let asked_in_vain = !member.joins.lock().unwrap_or_else(PoisonError::into_inner).is_empty()

@@ -493,11 +493,21 @@ pub enum Fault {
         inward: bool,
         hold_ms: u64,
     },
-    /// Each connection of a peer to this member breaks once it has brought so many bytes.
+    /// Each connection of a peer to this member breaks once it has brought so many bytes. With none its listener
+    /// is away, and new ones are refused.
     Fray {
         whom: Whom,
         bytes: u64,
         hold_ms: u64,
+    },
+    /// It is asked to stop, and started again a little after it has.
+    Stop {
+        whom: Whom,
+    },
+    /// It gets a second peer URL, at which nobody listens, or loses that.
+    Update {
+        whom: Whom,
+        second: bool,
     },
     /// This follower and the leader refuse each other.
     Bar {

@@ -218,10 +218,17 @@ pub enum FaultKind {
     /// A subset apart from the rest, both directions.
     Partition,
     OneWay,
-    /// The leader and a follower refuse each other, and both live; nothing else goes wrong.
+    /// The leader and a follower refuse each other, and both live; in other lives the leader's listener goes and
+    /// comes. Nothing else goes wrong.
     Bar,
     /// Connections of peers to one member break again and again, in the middle of what they bring.
     Fray,
+    /// An orderly end, as by SIGTERM.
+    Stop,
+    /// A member's peer URLs change.
+    Update,
+    /// The leader's disk takes seconds for a sync.
+    Stall,
     /// Members are cut off one after the other and come back in another order.
     Swizzle,
     Latency,

@@ -23,6 +23,18 @@ pub enum StartError {
     Other(String),
 }
 
+/// A member holds less than it has promised; both are (term, last entry).
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the data directory is older than its member, as if restored from an old copy: it ends at entry {} in term {}, \
+     and the member has acknowledged entry {} in term {}: remove the whole directory and replace the member",
+    held.1, held.0, promised.1, promised.0
+)]
+pub struct Forgot {
+    pub held: (u64, u64),
+    pub promised: (u64, u64),
+}
+
 /// Why a proposal failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {

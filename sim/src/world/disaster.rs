@@ -18,6 +18,7 @@ const LOOK_MS: u64 = 2;
 /// More entries than a log can hold beyond what is applied, in calm weather.
 const ENTRIES_AHEAD: u64 = 20;
 const COPY_DOWN_MS: u64 = 30;
+const BARRED_MS_MAX: u64 = 300;
 
 /// The majority is gone; its disks are, too, once `survivor` has been running since then.
 pub(super) struct Disaster {
@@ -185,6 +186,15 @@ impl World {
         DiskSim::get().restore(self.cluster.node(number), disk);
         self.cluster.damage(number);
         self.rolled_back.insert(number);
+        // Where it has forgotten entries alone, who led all the time may be out of reach when it is asked.
+        let has_voted =
+            self.probes.iter().any(|(at, probe)| *at >= at_ns && matches!(probe, Probe::Voted { .. }));
+        if let Some(leader) = self.leader().filter(|leader| *leader != number && !has_voted) {
+            self.cluster.cables.bar(number - 1, leader - 1, true);
+            let back = now_ns() + self.dice.between(0, BARRED_MS_MAX) * MS;
+            self.barred_ns.push((now_ns(), back));
+            self.plan_at(back, Act::Unbar(number - 1, leader - 1));
+        }
         self.cluster.boot(number);
     }
 

@@ -183,6 +183,14 @@ impl World {
                 self.cluster.cables.fray(node, PEER_PORT, Some(bytes as usize));
                 self.after(hold_ms, Act::Unfray(node));
             }
+            Fault::Stop { whom } => {
+                let number = self.resolve(&whom);
+                self.cluster.ask_to_stop(number);
+            }
+            Fault::Update { whom, second } => {
+                let number = self.resolve(&whom);
+                self.update(number, second);
+            }
             Fault::Bar { whom, hold_ms } => {
                 let (one, Some(leader)) = (self.resolve(&whom), self.leader()) else { return };
                 if one != leader {

@@ -6,7 +6,7 @@
 //! everything healed.
 
 use super::{MS, World, ending::Ending, faults::Act, violation};
-use crate::cluster::{State, client_url, peer_url};
+use crate::cluster::{PEER_PORT, State, client_url, peer_url};
 use crate::disk::DiskSim;
 use crate::journal::note;
 use crate::plan::Joins;
@@ -117,6 +117,23 @@ impl World {
         }
     }
 
+    pub(super) fn update(&mut self, number: usize, second: bool) {
+        if !self.may_leave(number) {
+            return;
+        }
+        // It sorts first, and so is tried first.
+        let unused = peer_url(number).replace(&format!(":{PEER_PORT}"), ":1380");
+        let peer_ur_ls = second.then_some(unused).into_iter().chain([peer_url(number)]).collect();
+        let request = pb::MemberUpdateRequest { id: self.cluster.id_of(number), peer_ur_ls };
+        let place = Place { old: None, comes: None, joins: Joins::Votes, others: self.taking_part() };
+        self.reshaping = Some(Reshaping { leaves: None, comes: None, is_removed: false, cleared: None });
+        let news = self.news.clone();
+        drop(self.operate(move |_| async move {
+            place.insist(|cluster| update(cluster, request.clone()).boxed()).await;
+            news.say(Word::Done);
+        }));
+    }
+
     fn reshape(&mut self, leaves: Option<(usize, bool)>, comes: Option<usize>, joins: Joins) {
         let old = leaves.map(|(number, _)| self.cluster.id_of(number));
         let others = self.taking_part().into_iter().filter(|other| Some(*other) != leaves.map(|one| one.0));
@@ -178,6 +195,7 @@ impl World {
                 }
             }
             (Some(_), Some(_)) => quorate::reached!("a learner took a voter's place"),
+            (None, None) => quorate::reached!("a member was updated"),
             (None, _) if self.taking_part().len() == VOTERS_THAT_LOSE_ONE => {
                 quorate::reached!("a cluster grew to three");
             }
@@ -306,6 +324,11 @@ async fn remove(mut cluster: Cluster, id: u64, heir: Option<u64>) -> Result<(), 
         Err(status) if status.code() != Code::NotFound => Err(status),
         _ => Ok(()),
     }
+}
+
+async fn update(mut cluster: Cluster, request: pb::MemberUpdateRequest) -> Result<(), Status> {
+    cluster.member_update(within(request.clone())).await?;
+    shown(cluster, request.id, |member| member.peer_ur_ls == request.peer_ur_ls).await
 }
 
 /// The new member's id, and what it is to be told of the cluster.

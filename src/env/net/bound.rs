@@ -194,7 +194,8 @@ async fn dial(address: SocketAddr) -> io::Result<Socket> {
             crate::reached!("a connect waits for a cut link");
             Sleep::lasting(RETRANSMIT).await;
         }
-        if links.own_address().is_some_and(|own| links.is_barred(own, address.ip())) {
+        let is_barred = links.own_address().is_some_and(|own| links.is_barred(own, address.ip()));
+        if is_barred || links.left(address, 0) == Some(0) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         let result = TcpStream::connect(address).await;

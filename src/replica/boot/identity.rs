@@ -24,7 +24,7 @@
 //! **Never** touches a directory that a real etcd wrote, and never makes a new identity beside a log
 //! or store that lost theirs.
 
-use crate::replica::errors::StartError;
+use crate::replica::{errors::StartError, options::Identity};
 use crate::{
     env::{
         Disk,
@@ -164,6 +164,25 @@ pub async fn refuse_foreign(disk: &dyn Disk, dir: &Path) -> Result<(), StartErro
             found.name
         ))),
         None => Ok(()),
+    }
+}
+
+/// Refuses a directory whose own members say that name and address of this start are another one's: two would
+/// speak with one voice. (Flags that mean nobody in particular are passed over, as in etcd.)
+pub fn refuse_anothers(known: &Known, members: &Members, flags: &Identity) -> Result<(), StartError> {
+    let Some(meant) = flags.initial.members.get(&flags.member_id) else { return Ok(()) };
+    // Who came later may still be reading of the one whose name and address it took over.
+    if known.members.iter().any(|own| own.id == known.member_id && own.peer_urls == meant.peer_urls) {
+        return Ok(());
+    }
+    let is_meant = |member: &&Member| member.name == flags.name && member.peer_urls == meant.peer_urls;
+    match members.members.values().find(is_meant) {
+        Some(other) if other.id != known.member_id => Err(StartError::Other(format!(
+            "the data directory belongs to member {:x}, but name and peer URLs are those of member {:x}: \
+             start it on its own directory, or replace it",
+            known.member_id, other.id
+        ))),
+        _ => Ok(()),
     }
 }
 

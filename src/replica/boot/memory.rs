@@ -5,11 +5,12 @@
 //! the others what it promised them; with less in its own log it does not start.
 //!
 //! Who it voted for or acknowledged to must still run since: a witness that was restarted knows nothing, and
-//! without any the two cases cannot be told apart. **Never** waits long for an answer.
+//! without any the two cases cannot be told apart. A leader that does not answer now tells later, by its first
+//! heartbeat. **Never** waits long for an answer.
 
 use super::identity::Known;
 use crate::replica::{
-    errors::StartError,
+    errors::{Forgot, StartError},
     options::Options,
     peers::question::{self, Asking},
 };
@@ -42,14 +43,8 @@ pub async fn verify(
     let held = (opened.hard_state.term, opened.last_index);
     if forgets(held, promised) {
         crate::reached!("an old copy of a directory refused");
-        let what = format!(
-            "the data directory is older than its member, as if restored from an old copy: it ends at entry {} in \
-             term {}, and the member has acknowledged entry {} in term {}: remove the whole directory and replace \
-             the member",
-            held.1, held.0, promised.1, promised.0
-        );
         crate::probe!(crate::env::trace::Probe::Forgot { member: known.member_id });
-        return Err(StartError::Other(what));
+        return Err(StartError::Other(Forgot { held, promised }.to_string()));
     }
     Ok(())
 }

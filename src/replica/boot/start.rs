@@ -48,15 +48,18 @@ use crate::replica::{
     },
 };
 use crate::{
-    env::{Env, net::Listener, task},
+    env::{Env, go_time::duration_text, net::Listener, task},
     log::Log,
     members::Members,
 };
 use std::sync::{Arc, Mutex, atomic::AtomicBool};
+use std::time::Duration;
 use tokio::sync::{Notify, oneshot, watch};
 
 /// What framing may add.
 const FRAMING_BYTES: u64 = 64 << 10;
+/// A sync of the log that takes longer is logged, as in etcd.
+const SYNC_EXPECTED: Duration = Duration::from_secs(1);
 
 pub async fn start(
     env: Env,
@@ -108,6 +111,15 @@ pub async fn start(
     started
 }
 
+fn tell_sync(metrics: &dyn Observer, seconds: f64, bytes: u64) {
+    metrics.log_synced(seconds, bytes);
+    if seconds > SYNC_EXPECTED.as_secs_f64() {
+        crate::reached!("a slow sync told");
+        let took = duration_text(Duration::from_secs_f64(seconds));
+        tracing::warn!(took, "expected-duration" = duration_text(SYNC_EXPECTED), "slow fdatasync");
+    }
+}
+
 async fn start_behind(
     env: Env,
     options: Options,
@@ -151,6 +163,7 @@ async fn start_behind(
     if options.force_new_cluster && !begins {
         position = survivor::go_on_alone(&env, &options, &known, &store, &mut applier, position).await?;
     }
+    identity::refuse_anothers(&known, &store.members(), &identity)?;
     survivor::speak_if_alone(disk, dir, &mut known, &position).await?;
     store.observe(metrics.clone());
     let conf_state = message::conf_state_from_wire(&position.conf_state);
@@ -208,7 +221,7 @@ async fn start_behind(
         let log_ended = ended.clone();
         let writing = task::spawn(async move {
             writer
-                .run(move |word| said.said(word), move |seconds, bytes| synced.log_synced(seconds, bytes))
+                .run(move |word| said.said(word), move |seconds, bytes| tell_sync(&*synced, seconds, bytes))
                 .await;
             log_ended.part_ended(Part::Log);
         });

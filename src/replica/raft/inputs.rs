@@ -9,6 +9,7 @@ use crate::machine;
 use crate::members::{ChangeContext, REMOVED};
 use crate::replica::{
     clients::proposals::{Kind, NotProposed, Proposal},
+    errors::Forgot,
     inbox::{Input, Progress},
     options::Bounds,
     shared::BEHIND_MAX,
@@ -38,7 +39,10 @@ impl RaftLoop {
             Input::Propose(proposal) => self.propose(proposal),
             Input::ForwardRefused { id, why } => self.forward_refused(id, why),
             Input::Read(read) => self.reads.ask(read),
-            Input::Raft(message) => self.step(message),
+            Input::Raft(mut message) => {
+                self.judge_commit(&mut message)?;
+                self.step(message);
+            }
             Input::Snapshot { .. } => unreachable!("taken by the turn itself, which may wait"),
             Input::SnapshotSent { to, delivered } => {
                 let status = if delivered { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
@@ -80,7 +84,26 @@ impl RaftLoop {
         Ok(())
     }
 
-    pub(super) fn step(&mut self, mut message: Message) {
+    /// A heartbeat commits no more than this member has acknowledged: with less in its log it has forgotten that.
+    fn judge_commit(&self, message: &mut Message) -> Result<(), String> {
+        let raft = &self.node.raft;
+        let last = raft.raft_log.last_index();
+        if message.msg_type != MessageType::MsgHeartbeat || message.commit <= last || message.term < raft.term
+        {
+            return Ok(());
+        }
+        if self.is_silent() || raft.prs().get(message.from).is_none() {
+            // A leader that counts on what this member had before it lost it, or nobody who could know.
+            crate::reached!("commit of what a member has lost");
+            message.commit = raft.raft_log.committed;
+            return Ok(());
+        }
+        crate::reached!("an old copy of a directory found out by a heartbeat");
+        crate::probe!(crate::env::trace::Probe::Forgot { member: raft.id });
+        Err(Forgot { held: (raft.term, last), promised: (message.term, message.commit) }.to_string())
+    }
+
+    pub(super) fn step(&mut self, message: Message) {
         if self.configuration.removed.contains(&message.from) {
             return;
         }
@@ -102,15 +125,6 @@ impl RaftLoop {
         if message.msg_type == MessageType::MsgTimeoutNow && self.must_not_campaign() {
             crate::reached!("asked to lead before what it has is durable");
             return;
-        }
-        let log = &self.node.raft.raft_log;
-        if message.msg_type == MessageType::MsgHeartbeat
-            && message.commit > log.last_index()
-            && (self.is_silent() || self.node.raft.prs().get(message.from).is_none())
-        {
-            // A leader that counts on what this member had before it lost it, or nobody who could know.
-            crate::reached!("commit of what a member has lost");
-            message.commit = log.committed;
         }
         let leader = self.leader();
         // Refused by raft: a reply that comes from no member of the configuration.

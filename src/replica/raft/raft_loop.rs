@@ -30,7 +30,7 @@ use crate::replica::{
     },
     errors::StartError,
     inbox::Input,
-    options::Options,
+    options::{Bounds, Options},
     peers::set::PeerSet,
     removal,
     shared::Shared,
@@ -52,6 +52,9 @@ use std::{
 
 /// Appends under way to one follower.
 const INFLIGHT_MAX: usize = 256;
+/// Entries in one of them, unless a single one is longer: together no more than a follower takes unsynced.
+const APPEND_BYTES_MAX: u64 = (Bounds::PRODUCT.unsynced_bytes / INFLIGHT_MAX) as u64;
+const _: () = assert!(APPEND_BYTES_MAX <= MESSAGE_BYTES_MAX, "a frame holds an append");
 /// Entries of a leader that are not committed; beyond it proposals are refused.
 pub(super) const UNCOMMITTED_BYTES_MAX: u64 = 128 << 20;
 /// Committed entries in one ready.
@@ -120,7 +123,7 @@ impl RaftLoop {
             election_tick: election_ticks as usize,
             heartbeat_tick: 1,
             applied: parts.position.index,
-            max_size_per_msg: MESSAGE_BYTES_MAX,
+            max_size_per_msg: APPEND_BYTES_MAX,
             max_inflight_msgs: INFLIGHT_MAX,
             check_quorum: true,
             pre_vote: options.pre_vote,

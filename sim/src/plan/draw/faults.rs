@@ -189,6 +189,14 @@ impl FaultDraw<'_> {
             FaultKind::Defragment => Fault::Defragment { whom },
             FaultKind::Relieve => Fault::Relieve { wipe: self.dice.chance(0.6) },
             FaultKind::Fray => Fault::Fray { whom, bytes: self.dice.between(2_000, 40_000), hold_ms },
+            FaultKind::Stop => Fault::Stop { whom },
+            FaultKind::Update => Fault::Update { whom, second: self.dice.chance(0.7) },
+            FaultKind::Stall => {
+                Fault::SlowDisk { whom: Whom::Leader, factor: self.dice.between(400, 700), hold_ms }
+            }
+            FaultKind::Bar if self.plan.head.seed.is_multiple_of(4) => {
+                Fault::Fray { whom: Whom::Leader, bytes: 0, hold_ms }
+            }
             FaultKind::Bar => {
                 let nth = self.dice.between(1, self.scenario.members as u64 - 1) as usize;
                 Fault::Bar { whom: Whom::Follower(nth), hold_ms }
