@@ -161,10 +161,14 @@ impl<B: Backend> Grpc<B> {
         let is_unary = !method.streams_in && !method.streams_out;
         let slow = is_unary.then(|| api.under_way(&method.path, request.extensions(), || Figures::NONE));
         let counted = |body| Counted::new(body, &call, Calls::received);
-        let response = self.serve(method.served, request.map(counted)).await;
+        let request = request.map(counted);
+        if method.served == Served::Watch {
+            // In one box: each one more is a miss of the processor's cache for every event.
+            return direct::streamed(Streamed::new(watch::serve(api, request).await, call, leaderless));
+        }
+        let response = self.serve(method.served, request).await;
         if method.streams_out && header_code(response.headers()).is_none() {
-            let counter = Counter::default();
-            return response.map(|body| Body::new(Streamed { body, call, counter, leaderless }));
+            return response.map(|body| Body::new(Streamed::new(body, call, leaderless)));
         }
         drop(slow);
         let counted = |body| Body::new(Counted::new(body, &call, Calls::sent));
@@ -272,7 +276,7 @@ impl<B: Backend> Grpc<B> {
         let servers = &*self.0;
         let answered = match served {
             Served::Kv => servers.kv.clone().call(request),
-            Served::Watch => return watch::serve(&servers.api, request).await,
+            Served::Watch => unreachable!("served without tonic"),
             Served::Lease => servers.lease.clone().call(request),
             Served::Cluster => servers.cluster.clone().call(request),
             Served::Maintenance => servers.maintenance.clone().call(request),
@@ -438,14 +442,21 @@ impl<R: HttpBody<Data = Bytes> + Unpin> HttpBody for Counted<R> {
 
 /// A streamed answer: its call ends with its trailers.
 /// `leaderless`: when one that asked for a leader is to end.
-struct Streamed {
-    body: Body,
+struct Streamed<A> {
+    /// `None`: it was ended.
+    body: Option<A>,
     call: Call,
     counter: Counter,
     leaderless: Option<BoxFuture<'static, ()>>,
 }
 
-impl HttpBody for Streamed {
+impl<A> Streamed<A> {
+    fn new(body: A, call: Call, leaderless: Option<BoxFuture<'static, ()>>) -> Streamed<A> {
+        Streamed { body: Some(body), call, counter: Counter::default(), leaderless }
+    }
+}
+
+impl<A: HttpBody<Data = Bytes, Error = Status> + Unpin> HttpBody for Streamed<A> {
     type Data = Bytes;
     type Error = Status;
 
@@ -453,14 +464,15 @@ impl HttpBody for Streamed {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let frame = match Pin::new(&mut self.body).poll_frame(cx) {
+        let Some(body) = &mut self.body else { return Poll::Ready(None) };
+        let frame = match Pin::new(body).poll_frame(cx) {
             Poll::Ready(frame) => frame,
             Poll::Pending => {
                 let Some(leaderless) = &mut self.leaderless else { return Poll::Pending };
                 ready!(leaderless.as_mut().poll(cx));
                 crate::reached!("a stream ended for want of a leader");
                 self.leaderless = None;
-                self.body = Body::empty();
+                self.body = None;
                 let mut trailers = HeaderMap::with_capacity(2);
                 let status = Error::NoLeader.status();
                 status.add_header(&mut trailers).expect("a status of ours fits in headers");
@@ -486,11 +498,7 @@ impl HttpBody for Streamed {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        self.body.as_ref().is_none_or(A::is_end_stream)
     }
 }
 

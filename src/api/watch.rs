@@ -22,7 +22,7 @@ use futures::{
     Stream as _,
     task::{ArcWake, AtomicWaker, waker_ref},
 };
-use http::{HeaderMap, Request, Response};
+use http::{HeaderMap, Request};
 use http_body::{Body as HttpBody, Frame};
 use prost::Message;
 use quorate_proto::etcdserverpb::{
@@ -30,7 +30,6 @@ use quorate_proto::etcdserverpb::{
 };
 use std::{
     collections::VecDeque,
-    convert::Infallible,
     pin::Pin,
     sync::{
         Arc,
@@ -41,7 +40,7 @@ use std::{
     },
     task::{Context, Poll},
 };
-use tonic::{Status, Streaming, body::Body, codegen::StdError};
+use tonic::{Status, Streaming, codegen::StdError};
 
 /// Replies are gathered up to here before a frame leaves.
 const FRAME_BYTES: usize = 16 << 10;
@@ -51,7 +50,7 @@ const UNASKED_MAX: u32 = 16;
 const COPIED_BYTES_MAX: usize = 4 << 10;
 
 /// Begins a stream of watches.
-pub(super) async fn serve<B, R>(api: &Api<B>, request: Request<R>) -> Response<Body>
+pub(super) async fn serve<B, R>(api: &Api<B>, request: Request<R>) -> Watching<B>
 where
     B: Backend,
     R: HttpBody<Data = Bytes> + Send + 'static,
@@ -62,7 +61,7 @@ where
     let asker = Asker::of_http(parts.headers, parts.extensions);
     api.await_token(&asker).await;
     let requests = direct::messages(body, api.settings.message_bytes_max());
-    direct::streamed(Watching {
+    Watching {
         stream: api.backend.watch(client),
         header: api.header(0).expect("a header is made"),
         api: api.clone(),
@@ -72,7 +71,7 @@ where
         frames: Frames::default(),
         unasked: 0,
         ended: false,
-    })
+    }
 }
 
 /// Wakes the task for the client's requests: they are rare, and looking for them costs as much as sending
@@ -98,7 +97,8 @@ enum Asked {
     TooMuch,
 }
 
-struct Watching<B: Backend> {
+/// The answer's body.
+pub(super) struct Watching<B: Backend> {
     api: Api<B>,
     asker: Asker,
     /// `None`: the client has said all that it will; its watches go on (W18).
@@ -301,12 +301,12 @@ fn parts(events: &Events, bytes_max: usize) -> impl Iterator<Item = Bytes> {
 
 impl<B: Backend> HttpBody for Watching<B> {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = Status;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = &mut *self;
         if this.ended {
             return Poll::Ready(None);

@@ -77,7 +77,8 @@ impl<V: Clone> ById<V> {
         // Ids that come in order leave full leaves behind them.
         let middle = if at == LEAF_MAX { LEAF_MAX } else { LEAF_MAX / 2 };
         let mut right = leaf.split_off(middle);
-        leaf.shrink_to_fit();
+        // Made anew: an allocator that is asked for half of a block leaves the whole.
+        *leaf = leaf.to_vec();
         match at < middle {
             true => leaf.insert(at, (id, value)),
             false => right.insert(at - middle, (id, value)),

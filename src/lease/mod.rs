@@ -50,10 +50,12 @@ impl Lease {
 
     /// `None`: bytes that no lease would be written as.
     pub fn of_row(key: &[u8], value: &[u8]) -> Option<(i64, Lease)> {
-        let leasepb::Lease { id, ttl, remaining_ttl: remaining } = leasepb::Lease::decode(value).ok()?;
-        let lease = Lease { ttl, remaining };
-        let (own_key, own_value) = lease.to_row(id);
-        (id != 0 && own_key == key && own_value == value).then_some((id, lease))
+        let row = leasepb::Lease::decode(value).ok()?;
+        // Three numbers with their tags; a million rows are read at a start.
+        let mut own = [0; 33];
+        row.encode(&mut &mut own[..]).ok()?;
+        let is_own = row.id != 0 && key == row.id.to_be_bytes() && *value == own[..row.encoded_len()];
+        is_own.then_some((row.id, Lease { ttl: row.ttl, remaining: row.remaining_ttl }))
     }
 }
 

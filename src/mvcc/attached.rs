@@ -109,17 +109,15 @@ impl Attached {
         assert!(there.is_some(), "an attached key is among those of its lease");
     }
 
-    /// [`Attached::set`] while a checkpoint is loaded.
-    pub fn load(&mut self, key: &[u8], lease: i64) {
+    /// [`Attached::set`] while a checkpoint is loaded, for keys in order that have no lease yet.
+    pub fn load(&mut self, keys: &Keys, leases: Vec<i64>) {
         self.is_loading = true;
-        if lease == 0 {
-            self.leases.remove(key);
-        } else {
-            self.leases.edit(key, |before| {
-                assert!(before.is_none(), "slices tell of a key once");
-                Some(Lease(lease))
-            });
-        }
+        self.leases.insert_run(keys, leases.into_iter().map(Lease).collect());
+    }
+
+    /// [`Attached::detach`] while a checkpoint is loaded.
+    pub fn unload(&mut self, key: &[u8]) {
+        self.leases.remove(key);
     }
 
     /// The checkpoint is loaded: finds the keys of every lease. One after the other, a million of them
@@ -133,7 +131,7 @@ impl Attached {
         all.sort_unstable();
         for keys in all.chunks(RUN_KEYS) {
             let mut run = Keys::default();
-            keys.iter().for_each(|(lease, key)| run.insert(run.len(), &together(*lease as i64, key)));
+            keys.iter().for_each(|(lease, key)| run.push(&[&lease.to_be_bytes(), key]));
             self.keys.insert_run(&run, vec![(); run.len()]);
         }
     }
@@ -182,10 +180,14 @@ mod tests {
         for number in 0..20_000_i64 {
             let key = format!("{}", number * 7_919 % 20_000);
             let lease = number % 5 - 2;
-            loaded.load(key.as_bytes(), lease);
+            if lease != 0 {
+                let mut run = Keys::default();
+                run.push(&[key.as_bytes()]);
+                loaded.load(&run, vec![lease]);
+            }
             set.set(key.as_bytes(), lease);
         }
-        loaded.load(b"7", 0);
+        loaded.unload(b"7");
         set.detach(b"7");
         loaded.end_loading();
         assert_eq!(loaded.list(), set.list());

@@ -51,6 +51,23 @@ impl Keys {
         Err(low)
     }
 
+    /// Whether `key` stands behind all: as most do that are added, which are spared a search then.
+    pub fn are_below(&self, key: &[u8]) -> bool {
+        self.last().is_none_or(|last| last < key)
+    }
+
+    /// Makes room for so many more keys and their bytes.
+    pub fn reserve(&mut self, keys: usize, bytes: usize) {
+        self.ends.reserve_exact(keys);
+        self.bytes.reserve_exact(bytes);
+    }
+
+    /// Adds a key behind all, to a run that is gathered for a tree: room grows by leaps.
+    pub fn push(&mut self, parts: &[&[u8]]) {
+        parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
+        self.ends.push(u32::try_from(self.bytes.len()).expect("the keys of a run are far below 4 GiB"));
+    }
+
     /// How many keys are below `key`, or at it if `inclusive`.
     pub fn below(&self, key: &[u8], inclusive: bool) -> usize {
         match self.search(key) {
@@ -94,9 +111,8 @@ impl Keys {
         let at = self.start(position);
         let bytes = self.bytes[at..].to_vec();
         let ends = self.ends[position..].iter().map(|end| end - at as u32).collect();
-        self.bytes.truncate(at);
-        self.ends.truncate(position);
-        self.shrink();
+        // Made anew: an allocator that is asked for half of a block leaves the whole.
+        (self.bytes, self.ends) = (self.bytes[..at].to_vec(), self.ends[..position].to_vec());
         Keys { bytes, ends }
     }
 
@@ -108,11 +124,6 @@ impl Keys {
         self.bytes.extend_from_slice(&keys.bytes);
         self.ends.reserve_exact(keys.ends.len());
         self.ends.extend(keys.ends.iter().map(|end| end + at as u32));
-    }
-
-    pub fn shrink(&mut self) {
-        self.bytes.shrink_to_fit();
-        self.ends.shrink_to_fit();
     }
 }
 

@@ -54,12 +54,13 @@ impl Mvcc {
             tail.settle();
             index.forget(range, |key, revisions| {
                 revisions.records().iter().for_each(|record| tail.discount(record.place));
-                attached.load(key, 0);
+                attached.unload(key);
             });
         }
         let compacted = u64::try_from(self.compacted).ok();
         let mut keys = SliceKeys::new(&head, rest);
         let (mut run, mut values) = (Keys::default(), Vec::new());
+        let (mut leased, mut leases) = (Keys::default(), Vec::new());
         while let Some(SliceKey { key, mut revisions, lease }) =
             keys.next().map_err(|error| error.to_string())?
         {
@@ -73,11 +74,15 @@ impl Mvcc {
                 continue;
             }
             revisions.records().iter().for_each(|record| tail.count_loose(record.place.page()));
-            attached.load(key, lease);
-            run.insert(run.len(), key);
+            if lease != 0 {
+                leased.push(&[key]);
+                leases.push(lease);
+            }
+            run.push(&[key]);
             values.push(revisions);
         }
         index.load_run(&run, values);
+        attached.load(&leased, leases);
         Ok(())
     }
 

@@ -248,7 +248,8 @@ impl<V: Counts> Child<V> {
         let edited = match &mut self.node {
             Node::Leaf(leaf) => leaf.edit(key, edit),
             Node::Branch(branch) => {
-                let at = branch.child_of(key);
+                let is_last = branch.separators.are_below(key);
+                let at = if is_last { branch.separators.len() } else { branch.child_of(key) };
                 let Edited { change, inserted, split } = branch.children[at].edit(key, edit);
                 let split = split.and_then(|(separator, right)| branch.take(at, &separator, right));
                 Edited { change, inserted, split }
@@ -384,8 +385,8 @@ impl<V: Counts> Leaf<V> {
         let behind_all = at == self.values.len();
         let middle = if behind_all { at } else { self.values.len() / 2 };
         let mut right = Leaf { keys: self.keys.split_off(middle), values: self.values.split_off(middle) };
-        self.values.shrink_to_fit();
-        right.values.shrink_to_fit();
+        // Into a block of their own size, as the keys.
+        self.values = self.values.split_off(0);
         match behind_all || at > middle {
             true => right.insert(at - middle, key, value),
             false => self.insert(at, key, value),
@@ -412,6 +413,12 @@ impl<V: Counts> Leaf<V> {
             return (0, 0);
         }
         let (mut taken, mut count) = (0, 0);
+        let room = (WIDTH - self.values.len()).min(keys.len() - at);
+        let bytes: usize = (at..at + room).map(|at| keys.get(at).len()).sum();
+        if self.keys.bytes() + bytes <= LEAF_KEY_BYTES {
+            self.keys.reserve(room, bytes);
+            self.values.reserve_exact(room);
+        }
         while at + taken < keys.len() {
             let key = keys.get(at + taken);
             if self.is_full(key) || to.is_some_and(|to| key >= to) {

@@ -136,6 +136,10 @@ impl Checkpoint {
             return Err("it belongs to other pages".into());
         }
         let Some(start) = start(&pages) else { return Ok(None) };
+        // Where the newest round begins, and the key that it has come to.
+        let round = pages.iter().rfind(|page| page.kind & FIRST != 0).map_or(start, |page| page.number);
+        let last = reader.read(pages[pages.len() - 1].number).await.map_err(|error| error.to_string())?;
+        let reached = SliceHead::of(&last.payload).map_err(|error| error.to_string())?.0.to;
         let mut scan = reader.scan(start);
         let mut cover = Cover::default();
         while let Some(page) = scan.next().await.map_err(|error| error.to_string())? {
@@ -147,11 +151,15 @@ impl Checkpoint {
                     first_page.0, store_end.0
                 ));
             }
-            state.load_slice(&page.payload)?;
+            if page.number < round && head.to.is_some() && head.to <= reached {
+                crate::reached!("a slice that was taken over is not loaded");
+            } else {
+                state.load_slice(&page.payload)?;
+                cover.add(&head);
+            }
             if page.kind & FIRST != 0 {
                 self.round = page.number;
             }
-            cover.add(&head);
             self.cursor = head.to.clone().unwrap_or_default();
             self.ring.push_back(Standing { page: page.number, to: head.to, as_of: head.as_of });
             task::yield_now().await;

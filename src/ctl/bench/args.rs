@@ -72,6 +72,9 @@ pub struct BenchLoad {
     /// Serializable reads (range only).
     #[arg(long)]
     pub serializable: bool,
+    /// One key in so many is put with its caller's lease (update and watch only; 0: none).
+    #[arg(long, default_value_t = 0)]
+    pub leased: u64,
     /// Puts in each txn (txn only).
     #[arg(long, default_value_t = 8)]
     pub txn_ops: usize,

@@ -39,6 +39,8 @@ pub struct Caller {
     /// Of keys that this caller updated.
     revisions: BTreeMap<u64, i64>,
     renewals: Option<Renewals>,
+    /// Of the keys that it updates; 0: not granted yet.
+    lease: i64,
 }
 
 /// A stream on which one lease is renewed.
@@ -60,7 +62,7 @@ impl Caller {
         let kv = KvClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
         let value = (0..load.val_size).map(|_| rng.below(256) as u8).collect();
         let (leases, revisions) = (LeaseClient::new(channel), BTreeMap::new());
-        Caller { kind, place, kv, leases, clock, rng, value, revisions, renewals: None }
+        Caller { kind, place, kv, leases, clock, rng, value, revisions, renewals: None, lease: 0 }
     }
 
     pub async fn call(&mut self, load: &BenchLoad, call: u64) -> Result<(), Status> {
@@ -81,11 +83,15 @@ impl Caller {
             Kind::Update => self.update(load, call).await,
             Kind::KeepAlive => self.renew().await,
             Kind::Lease => {
-                let lease = self.leases.lease_grant(pb::LeaseGrantRequest { ttl: TTL, id: 0 }).await?;
-                let put = pb::PutRequest { lease: lease.into_inner().id, ..self.put(load, call) };
+                let lease = self.grant().await?;
+                let put = pb::PutRequest { lease, ..self.put(load, call) };
                 self.kv.put(put).await.map(drop)
             }
         }
+    }
+
+    async fn grant(&mut self) -> Result<i64, Status> {
+        Ok(self.leases.lease_grant(pb::LeaseGrantRequest { ttl: TTL, id: 0 }).await?.into_inner().id)
     }
 
     /// Of a key in the key space.
@@ -113,6 +119,11 @@ impl Caller {
         let (any, callers) = (self.number(load, call), load.clients as u64);
         let own = any - any % callers + self.place;
         let number = if own < load.key_space { own } else { any };
+        let is_leased = number.checked_rem(load.leased) == Some(0);
+        if is_leased && self.lease == 0 {
+            self.lease = self.grant().await?;
+        }
+        let lease = if is_leased { self.lease } else { 0 };
         let mut value = self.value.to_vec();
         loop {
             let known = self.revisions.get(&number).copied().unwrap_or(0);
@@ -127,7 +138,8 @@ impl Caller {
                 target_union: Some(compare::TargetUnion::ModRevision(known)),
                 ..Default::default()
             };
-            let put = pb::PutRequest { key: key.clone(), value: value.clone().into(), ..Default::default() };
+            let put =
+                pb::PutRequest { key: key.clone(), value: value.clone().into(), lease, ..Default::default() };
             let look = pb::RangeRequest { key, ..Default::default() };
             let op = |request| vec![pb::RequestOp { request: Some(request) }];
             let txn = pb::TxnRequest {
@@ -162,7 +174,7 @@ impl Caller {
     }
 
     async fn begin(&mut self) -> Result<Renewals, Status> {
-        let lease = self.leases.lease_grant(pb::LeaseGrantRequest { ttl: TTL, id: 0 }).await?.into_inner().id;
+        let lease = self.grant().await?;
         let (requests, queue) = unbounded();
         // A server may say nothing before it has a request.
         let _ = requests.unbounded_send(pb::LeaseKeepAliveRequest { id: lease });

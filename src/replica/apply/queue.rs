@@ -10,7 +10,7 @@ use crate::{
 use quorate_proto::raftpb;
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, MutexGuard},
 };
 use tokio::sync::{Notify, oneshot};
 
@@ -72,6 +72,8 @@ pub struct Report {
     pub durable: Option<Position>,
     /// The member must stop.
     pub failed: Option<String>,
+    /// The loop waits for entries to be applied.
+    is_awaited: bool,
 }
 
 /// The merged report.
@@ -85,12 +87,29 @@ impl Reports {
         Reports { report: Mutex::default(), wake }
     }
 
+    fn locked(&self) -> MutexGuard<'_, Report> {
+        self.report.lock().expect("no panic while the report is locked")
+    }
+
+    /// That entries were applied, and no more, the loop finds at its next turn: to wake a thread costs as much as a put.
     pub fn add(&self, merge: impl FnOnce(&mut Report)) {
-        merge(&mut self.report.lock().expect("no panic while the report is locked"));
-        self.wake.notify_one();
+        let mut report = self.locked();
+        merge(&mut report);
+        let Report { index, changes, durable, failed, is_awaited, .. } = &*report;
+        let is_urgent =
+            (*is_awaited && *index > 0) || !changes.is_empty() || durable.is_some() || failed.is_some();
+        drop(report);
+        if is_urgent {
+            self.wake.notify_one();
+        }
+    }
+
+    /// Wakes the loop for whatever is applied, until it has taken the report.
+    pub fn await_more(&self) {
+        self.add(|report| report.is_awaited = true);
     }
 
     pub fn take(&self) -> Report {
-        std::mem::take(&mut self.report.lock().expect("no panic while the report is locked"))
+        std::mem::take(&mut self.locked())
     }
 }

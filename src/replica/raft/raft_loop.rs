@@ -259,6 +259,10 @@ impl RaftLoop {
             }
             self.gather_reads();
             self.fetch_wanted();
+            // What is still ready waits for credit.
+            if self.roles.settles.is_some() || self.node.has_ready() {
+                self.parts.reports.await_more();
+            }
             self.publish();
             self.check();
             turns += 1;
