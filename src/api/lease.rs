@@ -106,12 +106,14 @@ where
     let (mut requests, mut waiting, mut broken) = (requests.fuse(), VecDeque::new(), None);
     let mut under_way = FuturesOrdered::new();
     stream::poll_fn(move |cx| {
-        while waiting.len() < RENEWALS_WAITING_MAX
+        // Behind a message that was cut off, the same error comes for ever.
+        while broken.is_none()
+            && waiting.len() < RENEWALS_WAITING_MAX
             && let Poll::Ready(Some(request)) = requests.poll_next_unpin(cx)
         {
             match request {
                 Ok(request) => waiting.push_back(request.id),
-                Err(status) => broken = Some(translated(&status).unwrap_or(status)),
+                Err(status) => broken = Some(Some(translated(&status).unwrap_or(status))),
             }
         }
         while under_way.len() < KEEPALIVES_TOGETHER
@@ -120,8 +122,11 @@ where
             under_way.push_back(renew(id));
         }
         match under_way.poll_next_unpin(cx) {
-            Poll::Ready(None) if !requests.is_done() => Poll::Pending,
-            Poll::Ready(None) => Poll::Ready(broken.take().map(Err)),
+            Poll::Ready(None) => match &mut broken {
+                Some(untold) => Poll::Ready(untold.take().map(Err)),
+                None if requests.is_done() => Poll::Ready(None),
+                None => Poll::Pending,
+            },
             answers => answers,
         }
     })
@@ -139,7 +144,7 @@ mod tests {
         let read = Cell::new(0);
         let requests = (0..rounds).flat_map(|_| 0..leases).map(|id| Ok(pb::LeaseKeepAliveRequest { id }));
         let requests =
-            requests.chain([Err(Status::internal("broken"))]).inspect(|_| read.set(read.get() + 1));
+            requests.chain(vec![Err(Status::internal("broken")); 9]).inspect(|_| read.set(read.get() + 1));
         let (elected, leader) = futures::channel::oneshot::channel::<()>();
         let leader = leader.shared();
         let mut answers = Box::pin(renewals(stream::iter(requests), |id| {
@@ -150,7 +155,7 @@ mod tests {
             }
         }));
         assert!(answers.next().now_or_never().is_none());
-        assert_eq!(read.get(), leases * rounds + 1);
+        assert_eq!(read.get(), leases * rounds + 1, "nothing is read behind an error");
         elected.send(()).unwrap();
         let mut answers: Vec<_> = futures::executor::block_on(answers.collect());
         assert_eq!(answers.pop().unwrap().unwrap_err().message(), "broken");
