@@ -2,6 +2,8 @@
 #![cfg(not(madsim))]
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
+// Where the disk in memory looks for it.
+use quorate::env;
 use std::{fs, path::Path};
 
 #[path = "fuzz/decoders.rs"]
@@ -9,6 +11,8 @@ mod decoders;
 
 /// Changed places of one input, at most: large ones are changed here and there.
 const PLACES_MAX: usize = 300;
+/// The same where each try makes a connection or a store.
+const COSTLY_PLACES_MAX: usize = 30;
 
 #[test]
 fn every_decoder_takes_its_corpus_and_what_is_near_it() {
@@ -19,11 +23,13 @@ fn every_decoder_takes_its_corpus_and_what_is_near_it() {
         .collect();
     for (name, decode) in decoders::ALL {
         names.retain(|other| other != name);
-        let Ok(inputs) = fs::read_dir(corpus.join(name)) else { continue };
+        let inputs: Vec<_> = fs::read_dir(corpus.join(name)).into_iter().flatten().collect();
+        assert!(!inputs.is_empty(), "{name} has no corpus");
+        let places = if ["frames", "peer_snapshot"].contains(name) { COSTLY_PLACES_MAX } else { PLACES_MAX };
         for input in inputs {
             let input = fs::read(input.unwrap().path()).unwrap();
             decode(&input);
-            for at in (0..input.len()).step_by(input.len().div_ceil(PLACES_MAX).max(1)) {
+            for at in (0..input.len()).step_by(input.len().div_ceil(places).max(1)) {
                 decode(&input[..at]);
                 for mask in [1, 2, 4, 8, 16, 32, 64, 128, 255] {
                     let mut near = input.clone();

@@ -38,4 +38,6 @@ pub use config::{ClusterState, Config, ConfigError};
 pub use corruption::Checks;
 pub use features::Features;
 pub use ports::Security;
+#[doc(hidden)]
+pub use start::still_entrance;
 pub use start::{Server, StartError, start};

@@ -227,6 +227,26 @@ async fn bring_up(config: Config, env: Env) -> Result<Server, StartError> {
     })
 }
 
+/// For a fuzzer: the services of a new member without ports, whose replica has stopped, so that no request
+/// changes what the next one finds.
+pub async fn still_entrance(
+    config: Config,
+    env: Env,
+    stop: watch::Receiver<bool>,
+) -> Result<api::Entrance<api::Member>, StartError> {
+    let tokens = logins::Tokens::open(&*env.disk, &config.auth_token).await?;
+    let identity = identity(&config, &env, Found::Empty).await?;
+    let metrics = Arc::new(api::Metrics::default());
+    let options = replica_options(&config, net::Connector::default());
+    let replica = Replica::start(env.clone(), options, identity, Vec::new(), metrics.clone()).await?;
+    let lessor = Lessor::start(replica.clone(), &env, lessor_options(&config));
+    let logins = Logins::start(replica.clone(), &env, login_options(&config, tokens));
+    let mut member = Member { config: Arc::new(config), env, replica, stop };
+    member.publish().await;
+    member.replica.stop().await;
+    Ok(member.open(lessor, logins, metrics, None))
+}
+
 /// What the background tasks share.
 #[derive(Clone)]
 pub(super) struct Member {

@@ -1,6 +1,8 @@
 //! Every decoder of bytes that come from a disk, a file or a client, by name: for the fuzzer, and
 //! for `tests/corpus.rs`, which feeds them what lies in `corpus/NAME`.
 
+mod member;
+
 use prost::Message;
 use quorate::{
     machine::State,
@@ -19,11 +21,13 @@ pub const ALL: &[(&str, Decoder)] = &[
     ("config_file", config_file),
     ("directory", quorate::pagefile::fuzz::directory),
     ("etcd_snapshot", quorate::backup::fuzz::etcd),
+    ("frames", member::frames),
     ("json_body", quorate::api::gateway::reads_any_body),
     ("log_page", quorate::log::fuzz::replay),
     ("manifest", quorate::pagefile::fuzz::manifest),
     ("own_snapshot", quorate::backup::fuzz::own),
     ("page", quorate::pagefile::fuzz::page),
+    ("peer_snapshot", member::snapshot),
     ("record_page", quorate::mvcc::fuzz::record_page),
     ("store_mark", store_mark),
     ("token", quorate::logins::reads_any_token),

@@ -9,7 +9,7 @@
 
 use super::{
     CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, HEADERS_BYTES_MAX, HttpOptions, Listener,
-    SEND_BUFFER_BYTES_MAX, STREAM_WINDOW_BYTES, Stream,
+    SEND_BUFFER_BYTES_MAX, STREAM_WINDOW_BYTES,
     accepts::Accepts,
     authority::Authorities,
     conduct::{Conduct, GOAWAY, OpenCall},
@@ -30,7 +30,7 @@ use std::{
     task::Poll,
     time::Duration,
 };
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, watch};
 use tower_service::Service;
 
@@ -103,6 +103,23 @@ pub async fn serve_http<S, B>(
     assert!(never.is_none(), "nothing is ever sent on this channel");
 }
 
+/// For a fuzzer: serves one connection that is no socket, to its end.
+pub async fn serve_in_memory<S, B>(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    service: S,
+    options: HttpOptions,
+) where
+    S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible> + Clone + Send + 'static,
+    S::Future: Send + 'static,
+    B: Body<Data = Bytes> + Default + Send + 'static,
+    B::Error: Into<BoxError>,
+{
+    let peer = Remote { address: ([0; 4], 0).into(), local: None, is_secure: false };
+    let conduct = Conduct::new(options.ping_interval_min, &options.unread);
+    let (_never, stop) = watch::channel(false);
+    serve_connection(stream, Handler { service, peer, client: None, conduct }, options, stop).await;
+}
+
 async fn stopped(stop: &mut watch::Receiver<bool>) {
     // An error means that the sender is gone, and with it the server's owner.
     drop(stop.wait_for(|stop| *stop).await);
@@ -134,7 +151,7 @@ fn builder(options: &HttpOptions, calls: Begun) -> auto::Builder<Begun> {
 }
 
 async fn serve_connection<S, B>(
-    stream: Stream,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     handler: Handler<S>,
     options: HttpOptions,
     mut stop: watch::Receiver<bool>,
@@ -195,7 +212,7 @@ async fn serve_connection<S, B>(
 }
 
 /// Tells the client why it is cut off, and gives it a moment to read that.
-async fn calm_down(mut out: Gathered<Stream>) {
+async fn calm_down(mut out: Gathered<impl AsyncRead + AsyncWrite + Unpin>) {
     let farewell = async {
         if out.is_whole() {
             out.write_all(&GOAWAY).await?;

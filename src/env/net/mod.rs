@@ -41,6 +41,8 @@ pub use channel::Channel;
 pub use connector::Connector;
 pub use deadline::{Deadline, TimedBody, grpc_timeout};
 pub use endpoint::{Endpoint, EndpointError, Scheme};
+#[doc(hidden)]
+pub use http_server::serve_in_memory;
 pub use http_server::{ClientName, Remote, serve_http};
 pub use listener::Listener;
 pub use socket::Socket;

@@ -1,6 +1,8 @@
 //! One binary for all of them, since each would be linked with everything: DECODER says which.
 #![no_main]
 
+// Where the disk in memory looks for it.
+use quorate::env;
 use std::sync::LazyLock;
 
 #[path = "../decoders.rs"]
