@@ -1,5 +1,5 @@
 //! The built command line tools beside a real member: what needs a pipe, a
-//! signal, or somebody else who is at work meanwhile.
+//! signal, a terminal, or somebody else who is at work meanwhile.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 mod processes;
@@ -7,8 +7,11 @@ mod processes;
 use processes::{Cluster, PATIENCE, get, put};
 use quorate::client::{Client, Session};
 use quorate::proto::{etcdserverpb as pb, prefix_end};
-use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, Command, Output, Stdio};
+use rustix::{pty, termios};
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
 
 fn start(endpoint: &str, words: &[&str]) -> Child {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quoratectl"));
@@ -102,4 +105,67 @@ async fn commands_beside_a_member() {
     export.args(["export", "--data-dir"]).args([&cluster.root.join("m0"), &target]);
     let exported = export.output().unwrap();
     assert!(said(&exported).2.contains("directory") && !part.exists(), "{exported:?}");
+}
+
+/// Runs a program on a terminal of its own, and types each answer when it is asked. How it ended, and all that was
+/// to be seen. It must leave the terminal as it found it.
+fn on_a_terminal(program: &str, words: &[&str], answers: &[&str]) -> (ExitStatus, String) {
+    let flags = pty::OpenptFlags::RDWR | pty::OpenptFlags::NOCTTY | pty::OpenptFlags::CLOEXEC;
+    let terminal = File::from(pty::openpt(flags).unwrap());
+    pty::unlockpt(&terminal).unwrap();
+    let settings = || format!("{:?}", termios::tcgetattr(&terminal).unwrap());
+    let before = settings();
+    let name = pty::ptsname(&terminal, Vec::new()).unwrap();
+    let side = || rustix::fs::open(&name, flags.into(), rustix::fs::Mode::empty()).unwrap();
+    let mut child = Command::new("setsid")
+        .args(["--ctty", program])
+        .args(words)
+        .stdin(side())
+        .stdout(side())
+        .stderr(side())
+        .spawn()
+        .unwrap();
+    let (mut seen, mut answers) = (String::new(), answers.iter());
+    // Reading fails once nobody has the other side.
+    for byte in BufReader::new(&terminal).bytes().map_while(Result::ok) {
+        seen.push(byte.into());
+        if seen.ends_with(": ")
+            && let Some(answer) = answers.next()
+        {
+            (&terminal).write_all(answer.as_bytes()).unwrap();
+        }
+    }
+    let status = child.wait().unwrap();
+    assert_eq!(settings(), before);
+    (status, seen)
+}
+
+#[tokio::test]
+async fn a_terminal_shows_progress_and_no_password() {
+    let (ctl, utl) = (env!("CARGO_BIN_EXE_quoratectl"), env!("CARGO_BIN_EXE_quorateutl"));
+    let mut cluster = Cluster::new("terminal", 1);
+    cluster.ready(0).await;
+    cluster.connect(&[0]).put(put("k", "v")).await.unwrap();
+    let (endpoint, patient) = (&format!("--endpoints={}", cluster.client[0]), "--command-timeout=60s");
+
+    let add = [endpoint, patient, "user", "add", "u"];
+    let (status, seen) = on_a_terminal(ctl, &add, &["ses\x03"]);
+    assert_eq!((status.signal(), seen.as_str()), (Some(2), "Password of u: "));
+    let (_, seen) = on_a_terminal(ctl, &add, &["sesame\n", "sesame\n"]);
+    assert_eq!(seen, "Password of u: \r\nType password of u again for confirmation: \r\nUser u created\r\n");
+
+    let check = |program: &str, words: &[&str]| {
+        let (status, seen) = on_a_terminal(program, words, &[]);
+        let (bars, result) = seen.rsplit_once("\r\x1b[K").unwrap_or_default();
+        assert!(status.success() && bars.contains('%') && !result.contains('%'), "{words:?}: {seen:?}");
+        let piped = Command::new(program).args(words).output().unwrap();
+        assert!(piped.status.success() && !piped.stderr.contains(&b'\r'), "{piped:?}");
+    };
+    check(ctl, &[endpoint, patient, "defrag"]);
+    cluster.terminate(0);
+    let [data, file] = ["m0", "snapshot"].map(|name| cluster.root.join(name).display().to_string());
+    check(utl, &["check", "--data-dir", &data]);
+    check(utl, &["export", "--data-dir", &data, &file]);
+    check(utl, &["snapshot", "status", &file]);
+    check(utl, &["hashkv", &file]);
 }

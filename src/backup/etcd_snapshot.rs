@@ -232,7 +232,8 @@ pub struct Status {
 }
 
 /// Reads the whole file, checking it on the way, and says what etcdutl says of it.
-pub async fn status(snapshot: &EtcdSnapshot) -> Result<Status, Error> {
+/// `reached` hears the revision of each record on the way.
+pub async fn status(snapshot: &EtcdSnapshot, mut reached: impl FnMut(u64)) -> Result<Status, Error> {
     let mut hash = BucketsHash::new(false);
     let mut scan = snapshot.database.scan();
     let mut of_records = false;
@@ -258,6 +259,7 @@ pub async fn status(snapshot: &EtcdSnapshot) -> Result<Status, Error> {
                         live.insert(identity)
                     };
                     revision = record.main as i64;
+                    reached(record.main);
                 }
             }
         }

@@ -23,7 +23,7 @@ pub fn own(bytes: &[u8]) {
     block_on(async {
         let Ok(snapshot) = OwnSnapshot::open(file, length).await else { return };
         if let Ok(snapshot) = Settled::new(snapshot).await
-            && let Ok(told) = own_status(&snapshot).await
+            && let Ok(told) = own_status(&snapshot, snapshot.view()).await
         {
             assert_eq!(told.revision, snapshot.content().revision);
         }
@@ -38,7 +38,7 @@ pub fn etcd(bytes: &[u8]) {
     block_on(async {
         let Ok(snapshot) = EtcdSnapshot::open(file, length).await else { return };
         // What is refused is an answer.
-        let _ = status(&snapshot).await;
+        let _ = status(&snapshot, drop).await;
         let _ = hash_kv(&snapshot, 0).await;
     });
 }

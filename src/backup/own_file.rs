@@ -33,7 +33,7 @@
 //! features, the lengths and the checksums keep their places in later versions.
 
 use super::{
-    Carried, Content, Error, Records, Settled, Status, Stored, Survivors, View, content,
+    Carried, Content, Error, Records, Status, Stored, Survivors, View, content,
     etcd_snapshot::{FileSource, LENGTH_UNIT},
     parts::{Part, Parts},
     walk::whole_hash,
@@ -263,7 +263,8 @@ impl OwnSnapshot {
 }
 
 /// As [`super::status`], of the etcd snapshot that this one would be.
-pub async fn own_status(snapshot: &Settled<OwnSnapshot>) -> Result<Status, Error> {
+/// `snapshot`: what `file` holds, [settled](super::Settled).
+pub async fn own_status(snapshot: &impl View, file: &OwnSnapshot) -> Result<Status, Error> {
     let content = snapshot.content();
     let newest = Survivors::find(&mut snapshot.records(), content.revision).await?;
     let version = content.get(content::META, b"storageVersion").cloned().unwrap_or_default();
@@ -271,7 +272,7 @@ pub async fn own_status(snapshot: &Settled<OwnSnapshot>) -> Result<Status, Error
         hash: whole_hash(snapshot, false).await?,
         revision: content.revision,
         keys: newest.live_keys(),
-        size: snapshot.view().source.length(),
+        size: file.source.length(),
         version: String::from_utf8_lossy(&version).into_owned(),
     })
 }

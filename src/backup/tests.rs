@@ -170,7 +170,7 @@ fn a_view_comes_back_from_its_snapshot() {
             assert_eq!(snapshot.content().carried().collect::<Vec<_>>(), carried);
             assert_eq!(snapshot.storage_version(), Some("3.7.0"));
             assert_eq!(hash(&snapshot).await.unwrap(), hash(&view).await.unwrap());
-            let told = status(&snapshot).await.unwrap();
+            let told = status(&snapshot, drop).await.unwrap();
             assert_eq!(told.hash, walk::whole_hash(&view, false).await.unwrap());
             assert_eq!(told.hash, of_etcdutl);
             assert_eq!(told.size, bytes.len() as u64 - 32);
@@ -356,9 +356,9 @@ async fn a_view_comes_back_from_our_own_snapshot() {
         assert_eq!(snapshot.content(), view.content());
         let settled = Settled::new(view).await.unwrap();
         assert_eq!(all(snapshot.records()).await, all(settled.records()).await);
-        let told = own_status(&snapshot).await.unwrap();
+        let told = own_status(&snapshot, snapshot.view()).await.unwrap();
         let (_, etcds) = open(file_of(&settled).await).await;
-        assert_eq!(Status { size: 0, ..told }, Status { size: 0, ..status(&etcds).await.unwrap() });
+        assert_eq!(Status { size: 0, ..told }, Status { size: 0, ..status(&etcds, drop).await.unwrap() });
     }
 }
 
@@ -422,7 +422,7 @@ async fn a_snapshot_file_is_found_by_name_and_not_changed() {
     let file = env.disk.open(path, Open::ReadOnly).await.unwrap();
     let (length, _) = without_digest(bytes.len() as u64);
     let snapshot = EtcdSnapshot::open(file.clone(), length).await.unwrap();
-    status(&snapshot).await.unwrap();
+    status(&snapshot, drop).await.unwrap();
     assert_eq!(file.read_at(0, bytes.len() + 1).await.unwrap(), bytes);
 }
 
@@ -434,7 +434,7 @@ fn files_that_were_written_before_are_read() {
         let (file, snapshot) = open(etcd).await;
         verify_digest(&file).await.unwrap();
         snapshot.verify_version().unwrap();
-        let told = status(&snapshot).await.unwrap();
+        let told = status(&snapshot, drop).await.unwrap();
         // As etcdutl 3.7.3 says.
         let version = "3.7.0".to_owned();
         assert_eq!(told, Status { hash: 574592, revision: 6, keys: 2, size: 20480, version });

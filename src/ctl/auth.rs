@@ -12,7 +12,6 @@ use quorate_proto::{
     authpb::{Permission, UserAddOptions, permission::Type},
     etcdserverpb as pb, prefix_end,
 };
-use std::io::Write;
 use tonic::Code;
 
 const ROOT: &str = "root";
@@ -115,7 +114,7 @@ fn nothing(words: &NoWords, command: &str) -> Result<(), Failure> {
 /// Asked twice, so that it is what was meant; or one word that is not asked for.
 fn new_password(name: &str, interactive: bool) -> Result<String, Failure> {
     if !interactive {
-        let line = terminal::read_hidden().map_err(|error| Failure::arguments(error.to_string()))?;
+        let line = terminal::read_hidden("").map_err(|error| Failure::arguments(error.to_string()))?;
         return Ok(line.split_whitespace().next().unwrap_or_default().to_owned());
     }
     let password = ask(&format!("Password of {name}: "))?;
@@ -130,10 +129,7 @@ fn new_password(name: &str, interactive: bool) -> Result<String, Failure> {
 
 /// What is typed after a question, unseen.
 pub fn ask(question: &str) -> Result<String, Failure> {
-    let failed = |error: std::io::Error| Failure::arguments(error.to_string());
-    let mut output = std::io::stdout();
-    output.write_all(question.as_bytes()).and_then(|()| output.flush()).map_err(failed)?;
-    let answer = terminal::read_hidden().map_err(failed)?;
+    let answer = terminal::read_hidden(question).map_err(|error| Failure::arguments(error.to_string()))?;
     printer::line("");
     Ok(answer)
 }

@@ -5,10 +5,14 @@ use super::args::{Alarm, Downgrade, NoWords, OfCluster, Snapshot};
 use super::endpoint;
 use super::failure::{Failure, text_of};
 use super::printer::{self, Fields, Format};
-use crate::env::terminal;
+use crate::{client::Client, env::terminal};
 use quorate_proto::etcdserverpb::{
     self as pb, AlarmType, alarm_request::AlarmAction, downgrade_request::DowngradeAction,
 };
+use std::{convert::Infallible, time::Duration};
+
+/// How often a member is asked how far its defragmentation is.
+const LOOK: Duration = Duration::from_millis(250);
 
 pub async fn alarm(session: &Session, alarm: Alarm) -> Result<(), Failure> {
     match alarm {
@@ -96,7 +100,12 @@ pub async fn defrag(session: &Session, of: &OfCluster) -> Result<(), Failure> {
     let mut failed = false;
     for endpoint in endpoint::endpoints(session, of.cluster).await? {
         let begun = session.env.clock.now();
-        let outcome = client.defragment(&endpoint).await;
+        let outcome = tokio::select! {
+            biased;
+            never = show_cleaning(session, &client, &endpoint), if terminal::is_watched() => match never {},
+            outcome = client.defragment(&endpoint) => outcome,
+        };
+        terminal::progress(None);
         let took = session.env.clock.now().since(begun);
         match outcome {
             Ok(_) => {
@@ -110,6 +119,20 @@ pub async fn defrag(session: &Session, of: &OfCluster) -> Result<(), Failure> {
         }
     }
     if failed { Err(Failure::said(1)) } else { Ok(()) }
+}
+
+/// A bar of how much of its dead space a member has given back. The call itself tells nothing before its end.
+async fn show_cleaning(session: &Session, client: &Client, endpoint: &str) -> Infallible {
+    terminal::progress(Some(0.0));
+    let mut dead_max = 1;
+    loop {
+        if let Ok(status) = client.status(endpoint).await {
+            let dead = status.db_size.saturating_sub(status.db_size_in_use).max(0);
+            dead_max = dead_max.max(dead);
+            terminal::progress(Some(1.0 - dead as f64 / dead_max as f64));
+        }
+        session.env.clock.sleep(LOOK).await;
+    }
 }
 
 pub async fn move_leader(session: &Session, words: &[String]) -> Result<(), Failure> {

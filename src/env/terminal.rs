@@ -1,31 +1,52 @@
 //! What a person types.
 
-use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
-use std::io::{self, BufRead, IsTerminal, Write};
+use rustix::process::{Signal, kill_process_group};
+use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcgetpgrp, tcsetattr};
+use std::io::{self, IsTerminal, Read, Write};
 
-/// One line of standard input, which a terminal does not show meanwhile.
-pub fn read_hidden() -> io::Result<String> {
+/// What a terminal has for a key that it does without.
+const NO_KEY: u8 = 0;
+
+/// Asks for one line of standard input, which a terminal does not show. It shows again what comes behind, also
+/// behind Ctrl-C: that key only ends the line, and its signal is sent when the terminal is as it was.
+pub fn read_hidden(question: &str) -> io::Result<String> {
     let input = io::stdin();
-    let shown = tcgetattr(&input).ok();
-    if let Some(shown) = &shown {
-        let mut hidden = shown.clone();
-        hidden.local_modes.remove(LocalModes::ECHO);
-        tcsetattr(&input, OptionalActions::Flush, &hidden)?;
+    let Ok(shown) = tcgetattr(&input) else { return ask(question, None) };
+    let mut hidden = shown.clone();
+    hidden.local_modes.remove(LocalModes::ECHO);
+    let interrupt = std::mem::replace(&mut hidden.special_codes[SpecialCodeIndex::VINTR], NO_KEY);
+    hidden.special_codes[SpecialCodeIndex::VEOL] = interrupt;
+    // Before the question: a program answers at once.
+    tcsetattr(&input, OptionalActions::Flush, &hidden)?;
+    let answer = ask(question, Some(interrupt).filter(|key| *key != NO_KEY));
+    tcsetattr(&input, OptionalActions::Now, &shown)?;
+    if answer.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::Interrupted)
+        && let Ok(foreground) = tcgetpgrp(&input)
+    {
+        kill_process_group(foreground, Signal::INT)?;
     }
-    let mut line = String::new();
-    let read = input.lock().read_line(&mut line);
-    if let Some(shown) = &shown {
-        tcsetattr(&input, OptionalActions::Now, shown)?;
+    answer
+}
+
+fn ask(question: &str, interrupt: Option<u8>) -> io::Result<String> {
+    let mut output = io::stdout();
+    output.write_all(question.as_bytes()).and_then(|()| output.flush())?;
+    let mut line = Vec::new();
+    for byte in io::stdin().lock().bytes() {
+        match byte? {
+            b'\n' => break,
+            byte if Some(byte) == interrupt => return Err(io::ErrorKind::Interrupted.into()),
+            byte => line.push(byte),
+        }
     }
-    read?;
-    Ok(line.trim_end_matches(['\r', '\n']).to_owned())
+    Ok(io::read_to_string(&line[..])?.trim_end_matches('\r').to_owned())
 }
 
 /// A bar on a terminal, of the share that is done; `None`: it goes away. Nothing where nobody watches.
 pub fn progress(share: Option<f64>) {
     const WIDTH: usize = 50;
     let mut shown = io::stderr();
-    if !shown.is_terminal() {
+    if !is_watched() {
         return;
     }
     let bar = share.map_or_else(String::new, |share| {
@@ -34,6 +55,11 @@ pub fn progress(share: Option<f64>) {
     });
     // Who does not take it does not see it.
     let _ = write!(shown, "\r\x1b[K{bar}").and_then(|()| shown.flush());
+}
+
+/// Whether anybody sees [`progress`].
+pub fn is_watched() -> bool {
+    io::stderr().is_terminal()
 }
 
 /// [`progress`] of what is done record by record: shown when it has come one in a hundred further, and gone with this.

@@ -2,6 +2,7 @@
 
 use super::{Session, args::DataDir, failed, source};
 use crate::backup::{Records, View};
+use crate::env::terminal::Progress;
 use crate::layout::{
     Failure,
     printer::{self, Format},
@@ -36,7 +37,7 @@ pub(super) async fn run(session: &Session, args: DataDir) -> Result<(), Failure>
     if report.problems.is_empty() {
         match source::open_stopped(session, &args.data_dir).await {
             Ok(view) => {
-                let mut records = view.records();
+                let mut records = source::Shown(&view).records();
                 loop {
                     match records.next().await {
                         Ok(Some(_)) => {}
@@ -80,13 +81,16 @@ async fn pages(session: &Session, dir: &Path, name: &str, optional: bool, report
     if opened.torn_bytes > 0 {
         super::say(&format!("{name}: the last {} bytes are torn and do not count", opened.torn_bytes));
     }
-    let mut from = PageNumber(0);
+    let first = reader.pages(PageNumber(0), 1).first().map_or(0, |page| page.number.0);
+    let numbers = reader.last_page().map_or(0, |last| last.0.saturating_sub(first));
+    let (mut from, mut progress) = (PageNumber(0), Progress::default());
     loop {
         let facts = reader.pages(from, PAGES_MAX);
         let Some(last) = facts.last() else { return };
         from = last.number.behind(last.span);
         for page in &facts {
             report.pages += 1;
+            progress.at(page.number.0 - first, numbers);
             if let Err(error) = reader.verify(page.number).await {
                 report.problems.push(format!("{name}: page {}: {error}", page.number.0));
             }

@@ -2,7 +2,7 @@
 
 use super::{
     Session, args, failed,
-    source::{self, Source},
+    source::{self, Shown, Source},
 };
 use crate::backup::{self, View};
 use crate::client::{Client, ClientOptions};
@@ -46,8 +46,14 @@ pub(super) async fn status(session: &Session, status: args::Status) -> Result<()
     };
     let source = source::open_file(&session.env, file).await?;
     let backup::Status { hash, revision, keys, size, version } = match &source {
-        Source::Etcd(snapshot) => backup::status(snapshot).await.map_err(failed)?,
-        Source::Own(snapshot) => backup::own_status(snapshot).await.map_err(failed)?,
+        Source::Etcd(snapshot) => {
+            let (mut progress, last) =
+                (terminal::Progress::default(), source.content().revision.unsigned_abs());
+            backup::status(snapshot, |revision| progress.at(revision, last)).await.map_err(failed)?
+        }
+        Source::Own(snapshot) => {
+            backup::own_status(&Shown(&source), snapshot.view()).await.map_err(failed)?
+        }
         Source::Stopped(_) => unreachable!("a file is no directory"),
     };
     let humanized = printer::size(i64::try_from(size).unwrap_or(i64::MAX));
@@ -77,7 +83,7 @@ pub(super) async fn status(session: &Session, status: args::Status) -> Result<()
 
 pub(super) async fn hash_kv(session: &Session, args: args::HashKv) -> Result<(), Failure> {
     let source = source::open(session, &args.files, args.data_dir.as_deref()).await?;
-    let (hash, revision) = backup::hash_kv(&source, args.rev).await.map_err(failed)?;
+    let (hash, revision) = backup::hash_kv(&Shown(&source), args.rev).await.map_err(failed)?;
     let compacted = source.content().compacted;
     match session.format {
         Format::Simple => printer::line(&format!("{hash}, {revision}, {compacted}")),

@@ -5,7 +5,7 @@ use crate::backup::{
     self, Content, EtcdRecords, EtcdSnapshot, OwnRecords, OwnSnapshot, Records, Settled, SettledRecords,
     StoppedStore, StoreRecords, Stored, View,
 };
-use crate::env::{Env, File, disk::Open};
+use crate::env::{Env, File, disk::Open, terminal::Progress};
 use crate::layout::Failure;
 use crate::replica::StoppedMember;
 use std::io;
@@ -57,6 +57,34 @@ impl Records for SourceRecords {
             SourceRecords::Own(records) => records.next().await,
             SourceRecords::Stopped(records) => records.next().await,
         }
+    }
+}
+
+/// A source with a bar on a terminal for each pass over it.
+pub struct Shown<'a>(pub &'a Source);
+
+pub struct ShownRecords {
+    records: SourceRecords,
+    revision: u64,
+    progress: Progress,
+}
+
+impl View for Shown<'_> {
+    type Records = ShownRecords;
+
+    fn records(&self) -> ShownRecords {
+        let revision = self.content().revision.unsigned_abs();
+        ShownRecords { records: self.0.records(), revision, progress: Progress::default() }
+    }
+
+    fn content(&self) -> &Content {
+        self.0.content()
+    }
+}
+
+impl Records for ShownRecords {
+    async fn next(&mut self) -> Result<Option<Stored>, backup::Error> {
+        Ok(self.records.next().await?.inspect(|record| self.progress.at(record.main, self.revision)))
     }
 }
 
