@@ -4,8 +4,9 @@
 
 mod processes;
 
-use processes::{Cluster, PATIENCE, get, put};
+use processes::{Cluster, PATIENCE, get, put, until};
 use prost::Message;
+use quorate::env::net::{Channel, HttpOptions};
 use quorate::proto::etcdserverpb as pb;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -187,6 +188,11 @@ fn http(address: &str, path: &str) -> (u16, String) {
 }
 
 fn ask(address: &str, method: &str, path: &str, body: &str) -> (u16, String) {
+    ask_with(address, method, path, "", body)
+}
+
+/// `headers`: whole lines.
+fn ask_with(address: &str, method: &str, path: &str, headers: &str, body: &str) -> (u16, String) {
     let begun = Instant::now();
     let mut stream = loop {
         match TcpStream::connect(address) {
@@ -196,11 +202,13 @@ fn ask(address: &str, method: &str, path: &str, body: &str) -> (u16, String) {
         std::thread::sleep(Duration::from_millis(20));
     };
     let length = body.len();
-    let request =
-        format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {length}\r\n\r\n{body}");
+    let request = format!(
+        "{method} {path} HTTP/1.0\r\nHost: {address}\r\n{headers}Content-Length: {length}\r\n\r\n{body}"
+    );
     stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
+    let mut answer = Vec::new();
+    stream.read_to_end(&mut answer).unwrap();
+    let answer = String::from_utf8_lossy(&answer);
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
 }
@@ -274,6 +282,7 @@ async fn what_etcds_members_fall_over_is_answered() {
         check("cluster/member/update", &update, "given member URLs are invalid");
     }
     check("maintenance/alarm", r#"{"action":7}"#, "unknown alarm action");
+    check("maintenance/alarm", r#"{"action":1,"memberID":7,"alarm":1}"#, "unknown alarm or member");
     check("kv/put", r#"{"key":"YQ==","value":"YQ=="}"#, "\"revision\":\"2\"");
     for put in [r#""ignore_value":true"#, r#""value":"YQ==","ignore_lease":true"#] {
         let delete = r#"{"request_delete_range":{"key":"YQ==","range_end":"AA=="}}"#;
@@ -283,6 +292,41 @@ async fn what_etcds_members_fall_over_is_answered() {
     check("kv/compaction", r#"{"revision":"0"}"#, "\"revision\":\"2\"");
     check("maintenance/hashkv", "{}", "\"hash_revision\":\"2\"");
     check("kv/range", r#"{"key":"YQ=="}"#, "\"count\":\"1\"");
+    // A candidate's lease ends while another one leads.
+    check("lease/grant", r#"{"ID":1,"TTL":600}"#, "header");
+    check("lease/grant", r#"{"ID":2,"TTL":600}"#, "header");
+    check("election/campaign", r#"{"name":"ZQ==","lease":1}"#, "\"leader\"");
+    let to = address.clone();
+    let waiting = std::thread::spawn(move || {
+        ask(&to, "POST", "/v3/election/campaign", r#"{"name":"ZQ==","lease":2}"#).1
+    });
+    let client = cluster.connect(&[0]);
+    until("it waits", || async { client.range(get("e/2")).await.ok()?.kvs.pop() }).await;
+    check("lease/revoke", r#"{"ID":2}"#, "header");
+    check("lease/revoke", r#"{"ID":1}"#, "header");
+    let said = waiting.join().unwrap();
+    assert!(said.contains("election: not leader"), "{said}");
+    // More keys than a first part holds, their values the other way round.
+    for nth in 0..12 {
+        client.put(put(&format!("s{nth:02}"), &(99 - nth).to_string())).await.unwrap();
+    }
+    let by_value = pb::RangeRequest { range_end: "t".into(), sort_target: 4, ..get("s") };
+    let mut kv = pb::kv_client::KvClient::new(Channel::lazy(&address, HttpOptions::default()));
+    let mut parts = kv.range_stream(by_value.clone()).await.unwrap().into_inner();
+    let mut merged = pb::RangeStreamResponse::default();
+    while let Some(part) = parts.message().await.unwrap() {
+        merged.merge(&part.encode_to_vec()[..]).unwrap();
+    }
+    assert_eq!(merged.range_response, Some(client.range(by_value).await.unwrap()));
+    check("auth/role/add", r#"{"name":"r"}"#, "header");
+    for end in ["Yg==", "Yw==", "Yw=="] {
+        check(
+            "auth/role/grant",
+            &format!(r#"{{"name":"r","perm":{{"key":"YQ==","range_end":"{end}"}}}}"#),
+            "header",
+        );
+    }
+    assert_eq!(client.role_get(pb::AuthRoleGetRequest { role: "r".into() }).await.unwrap().perm.len(), 2);
     for body in [r#"{"name":"root","password":"x"}"#, r#"{"user":"root","role":"root"}"#] {
         check(if body.contains("role") { "auth/user/grant" } else { "auth/user/add" }, body, "header");
     }
@@ -290,4 +334,101 @@ async fn what_etcds_members_fall_over_is_answered() {
     for txn in ["{}", r#"{"success":[{"request_txn":{}}]}"#] {
         check("kv/txn", txn, "user name is empty");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_tells_of_itself_and_is_profiled_only_if_asked_to() {
+    for (flags, status) in [(&[][..], 404), (&["--enable-pprof"], 200)] {
+        let cluster = Cluster::with("debug", 1, flags);
+        cluster.ready(0).await;
+        let address = &cluster.client[0];
+        let variables: serde_json::Value = serde_json::from_str(&http(address, "/debug/vars").1).unwrap();
+        assert_eq!(variables["cmdline"][0], env!("CARGO_BIN_EXE_quorate"));
+        assert_eq!(variables["raft.status"]["raftState"], "StateLeader");
+        assert!(variables["file_descriptor_limit"].as_u64() > Some(0));
+        // The last is how gzip begins.
+        for (path, part) in [("", "profile"), ("cmdline", "\0--enable-pprof"), ("profile?seconds=1", "\x1f")]
+        {
+            let answer = http(address, &format!("/debug/pprof/{path}"));
+            assert_eq!((answer.0, answer.1.contains(part)), (status, status == 200), "{path}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_requests_are_told_of_without_their_secrets() {
+    let flags = [
+        "--warning-apply-duration=1ns",
+        "--warning-unary-request-duration=1ns",
+        "--log-level=debug",
+        "--metrics=extensive",
+        "--bcrypt-cost=4",
+    ];
+    let mut cluster = Cluster::with("slow", 1, &flags);
+    cluster.ready(0).await;
+    let address = cluster.client[0].clone();
+    let post = |path: &str, headers: &str, body: &str, status: u16| {
+        let answer = ask_with(&address, "POST", &format!("/v3/{path}"), headers, body);
+        assert_eq!(answer.0, status, "{path}: {}", answer.1);
+        serde_json::from_str::<serde_json::Value>(&answer.1).unwrap()
+    };
+    let root = |nth: u8| format!(r#"{{"name":"root","password":"sesame{nth}"}}"#);
+    post("auth/user/add", "", &root(1), 200);
+    post("auth/user/grant", "", r#"{"user":"root","role":"root"}"#, 200);
+    post("auth/enable", "", "{}", 200);
+    post("auth/authenticate", "", &root(2), 400);
+    let token = post("auth/authenticate", "", &root(1), 200)["token"].as_str().unwrap().to_owned();
+    let login = format!("Authorization: {token}\r\n");
+    // The key is "door", its value "sesame".
+    post("kv/put", &login, r#"{"key":"ZG9vcg==","value":"c2VzYW1l"}"#, 200);
+    post("kv/range", &login, r#"{"key":"ZG9vcg=="}"#, 200);
+    post("auth/user/changepw", &login, &root(3), 200);
+    post("kv/range", &login, r#"{"key":"ZG9vcg=="}"#, 401);
+    let (status, metrics) = http(&address, "/metrics");
+    assert_eq!(status, 200);
+    for words in [
+        ["apply request took too long", "door", "value_size:6"],
+        ["apply request took too long", "door", "read-only range"],
+        ["request stats", "door", "/etcdserverpb.KV/Put"],
+        ["request stats", "time spent", "/etcdserverpb.Auth/UserChangePassword"],
+    ] {
+        let tells = |line: &str| words.iter().all(|word| line.contains(word));
+        until(words[2], || async { cluster.log(0).lines().any(tells).then_some(()) }).await;
+    }
+    cluster.terminate(0);
+    let told = cluster.log(0) + &metrics;
+    // As they are and in base64; what a hash of cost 4 has in it, likewise.
+    for secret in ["sesame", "c2VzYW1l", "$04$", "JDA0", token.split('.').next().unwrap()] {
+        assert_eq!(told.lines().find(|line| line.contains(secret)), None);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leases_are_counted_while_they_are_overdue_and_when_they_have_expired() {
+    let cluster = Cluster::new("expired", 1);
+    cluster.ready(0).await;
+    let client = cluster.connect(&[0]);
+    let scrape = || {
+        let text = http(&cluster.client[0], "/metrics").1;
+        [
+            "quorate_leases_overdue ",
+            "etcd_debugging_server_lease_expired_total ",
+            "etcd_debugging_lease_revoked_total ",
+        ]
+        .map(|name| text.lines().find_map(|line| line.strip_prefix(name)?.parse::<i64>().ok()).unwrap())
+    };
+    let grant = async |ttl| client.lease_grant(pb::LeaseGrantRequest { id: 0, ttl }).await.unwrap().id;
+    // One lives on, one is revoked, two expire.
+    grant(600).await;
+    client.lease_revoke(pb::LeaseRevokeRequest { id: grant(600).await }).await.unwrap();
+    grant(1).await;
+    grant(1).await;
+    // No lease ends under the alarm CORRUPT (X3); on a busy machine they may have before it.
+    let corrupt = |action| pb::AlarmRequest { action, member_id: 0, alarm: 2 };
+    client.alarm(corrupt(1)).await.unwrap();
+    let left = client.lease_leases().await.unwrap().leases.len() as i64 - 1;
+    until("they are overdue", || async { (scrape() == [left, 2 - left, 3 - left]).then_some(()) }).await;
+    client.alarm(corrupt(2)).await.unwrap();
+    until("they have expired", || async { (scrape() == [0, 2, 3]).then_some(()) }).await;
+    assert_eq!(client.lease_leases().await.unwrap().leases.len(), 1);
 }

@@ -3,8 +3,9 @@
 
 mod processes;
 
-use processes::{Cluster, get, put};
+use processes::{Cluster, get, put, until};
 use quorate::client::Client;
+use quorate::env::net::{Channel, HttpOptions};
 use quorate::proto::etcdserverpb as pb;
 use std::time::{Duration, Instant};
 
@@ -219,4 +220,64 @@ async fn a_member_does_not_start_on_an_old_copy_of_its_directory() {
     assert_eq!(cluster.ended(follower).code(), Some(1));
     let log = cluster.log(follower);
     assert!(log.contains("the data directory is older than its member"), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_is_asked_to_stop_hands_over() {
+    let mut cluster = Cluster::new("handover", 3);
+    // On a busy machine an election may come between the look and the signal.
+    for _ in 0..5 {
+        for member in 0..3 {
+            cluster.ready(member).await;
+        }
+        let status = async |cluster: &Cluster, member: usize| {
+            cluster.connect(&[member]).status(&cluster.client[member]).await.ok()
+        };
+        let (leader, before) = until("somebody leads", || async {
+            for member in 0..3 {
+                let status = status(&cluster, member).await?;
+                if status.header?.member_id == status.leader {
+                    return Some((member, status));
+                }
+            }
+            None
+        })
+        .await;
+        cluster.terminate(leader);
+        if cluster.log(leader).contains("leadership transfer finished") {
+            let is_new = |now: &pb::StatusResponse| ![0, before.leader].contains(&now.leader);
+            until("another one leads", || async { status(&cluster, (leader + 1) % 3).await.filter(is_new) })
+                .await;
+            return;
+        }
+        cluster.start(leader);
+    }
+    panic!("nobody hands over: {}", [0, 1, 2].map(|member| cluster.log(member)).join("\n"));
+}
+
+/// etcd waits for as long as the client does.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removal_without_a_leader_ends_by_itself() {
+    let mut cluster = Cluster::with("unled", 2, &["--strict-reconfig-check=false"]);
+    cluster.ready(0).await;
+    cluster.ready(1).await;
+    let client = cluster.connect(&[0]);
+    let id = until("it tells who it is", || async { client.status(&cluster.client[1]).await.ok()?.header })
+        .await
+        .member_id;
+    cluster.kill(1);
+    until("nobody leads", || async {
+        client.status(&cluster.client[0]).await.ok().filter(|status| status.leader == 0)
+    })
+    .await;
+    // Without a deadline of the client's own.
+    let channel =
+        Channel::lazy(&cluster.client[0], HttpOptions { keepalive_interval: None, ..HttpOptions::default() });
+    let mut patient = pb::cluster_client::ClusterClient::new(channel);
+    let removal =
+        tokio::time::timeout(processes::PATIENCE, patient.member_remove(pb::MemberRemoveRequest { id }));
+    assert_eq!(
+        removal.await.expect("the member gives up").unwrap_err().message(),
+        "context deadline exceeded"
+    );
 }

@@ -3,27 +3,14 @@
 
 mod processes;
 
-use processes::{Cluster, PATIENCE, get, put};
+use processes::{Cluster, PATIENCE, get, put, until};
 use quorate::client::{Client, ClientOptions};
 use quorate::env::os;
 use quorate::members::release::Release;
 use quorate::proto::etcdserverpb as pb;
 use quorate::server::{Config, Server};
-use std::future::Future;
 use std::path::Path;
-use std::time::{Duration, Instant};
-
-/// Asks again until it is so.
-async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut look: impl FnMut() -> F) -> T {
-    let begun = Instant::now();
-    loop {
-        if let Some(found) = look().await {
-            return found;
-        }
-        assert!(begun.elapsed() < PATIENCE, "{what}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-}
+use std::time::Duration;
 
 async fn members(client: &Client) -> Vec<pb::Member> {
     client.member_list(pb::MemberListRequest { linearizable: true }).await.unwrap().members
@@ -72,6 +59,48 @@ async fn a_learner_reads_along_and_takes_the_place_of_a_dead_voter() {
     let after = members(&client).await;
     assert_eq!(after.len(), 3);
     assert!(after.iter().all(|member| !member.is_learner && member.id != dead), "{after:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_two_learners_one_is_promoted_when_ready_and_one_takes_a_place() {
+    // The strict check would have everybody wait five seconds for each change.
+    let mut cluster = Cluster::with("learners", 1, &["--max-learners=2", "--strict-reconfig-check=false"]);
+    cluster.ready(0).await;
+    let (client, endpoint) = (cluster.connect(&[0]), cluster.client[0].clone());
+    let member = |words: &str| {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_quoratectl"));
+        command.args(["--endpoints", &endpoint, "--command-timeout=60s", "member"]);
+        let output = command.args(words.split(' ')).output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    for (nth, promise) in [(1, " --promote-when-ready=1"), (2, "")] {
+        cluster.more();
+        let said = member(&format!("add m{nth} --peer-urls {} --learner{promise}", cluster.peer[nth]));
+        assert!(said.contains("added as learner"), "{said}");
+    }
+    let said = member("add m3 --peer-urls http://127.0.0.1:1 --learner");
+    assert!(said.contains("too many learner members"), "{said}");
+
+    cluster.flags.push("--initial-cluster-state=existing".to_owned());
+    cluster.start(1);
+    cluster.start(2);
+    let listed =
+        async || Some(client.member_list(pb::MemberListRequest { linearizable: true }).await.ok()?.members);
+    let id = async |name: &str, is_learner: bool| {
+        let found = listed().await?.into_iter().find(|member| member.name == name)?;
+        (found.is_learner == is_learner).then_some(found.id)
+    };
+    let old = until("the promise is kept", || id("m1", false)).await;
+    let heir = until("the other one still learns", || id("m2", true)).await;
+    // A change that meets an election is in doubt: the list tells.
+    until("the voter goes", || async {
+        let said = member(&format!("replace {old:x} {heir:x}"));
+        assert!(said.contains("Error: ") || said.contains(&format!("{heir:x} promoted in")), "{said}");
+        listed().await?.iter().all(|member| member.id != old).then_some(())
+    })
+    .await;
+    until("its place is taken", || id("m2", false)).await;
+    assert!(cluster.ended(1).success());
 }
 
 /// A member of a release, in this process.

@@ -173,6 +173,18 @@ impl Drop for Cluster {
     }
 }
 
+/// Asks again until it is so.
+pub async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut look: impl FnMut() -> F) -> T {
+    let begun = Instant::now();
+    loop {
+        if let Some(found) = look().await {
+            return found;
+        }
+        assert!(begun.elapsed() < PATIENCE, "{what}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
 pub fn get(key: &str) -> pb::RangeRequest {
     pb::RangeRequest { key: key.as_bytes().to_vec().into(), ..Default::default() }
 }
