@@ -233,3 +233,24 @@ async fn a_stream_that_wants_a_leader_ends_without_one() {
     processes::put_through(&cluster.connect(&[0, 1]), "k", "v").await;
     assert!(!patient.next().await.unwrap().events.is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_is_removed_sends_its_watchers_elsewhere() {
+    let mut cluster = Cluster::with("watch-removed", 3, &["--strict-reconfig-check=false"]);
+    for member in 0..3 {
+        cluster.ready(member).await;
+    }
+    let client = cluster.connect(&[0, 1]);
+    let id = client.status(&cluster.client[2]).await.unwrap().header.unwrap().member_id;
+    let mut watches = Watches::open(&cluster.client[2]).await;
+    watches.create(prefix("k", 0)).await;
+    processes::until("it is removed", || async {
+        let failure = client.member_remove(pb::MemberRemoveRequest { id }).await.err();
+        // A try that was in doubt has passed.
+        failure.is_none_or(|error| error.status.code() == Code::NotFound).then_some(())
+    })
+    .await;
+    let end = watches.next().await.unwrap_err();
+    assert_eq!((end.code(), end.message()), (Code::Unavailable, "etcdserver: server stopped"));
+    assert!(cluster.ended(2).success());
+}

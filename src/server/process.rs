@@ -11,7 +11,7 @@ use super::config_file::{self, ConfigFile};
 use super::settings::{Notice, Settings, SettingsError};
 use super::values::Value;
 use super::{Config, Server, help, logging, start};
-use crate::env::{Env, os, process, signals::Signals, systemd};
+use crate::env::{Env, os, process, signals::Signals, systemd, timer::within};
 use crate::members::REMOVED;
 use signal_hook::consts::SIGTERM;
 use std::convert::Infallible;
@@ -192,6 +192,9 @@ fn run_member(config: Config, env: Env, init: Option<String>) -> ExitCode {
     }
 }
 
+/// For the clients of a member that was removed.
+const FAREWELL: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// `init`: the socket on which who started this process hears that clients are served.
 async fn live(config: Config, env: Env, init: Option<String>) -> End {
     let mut signals = match Signals::listen() {
@@ -215,7 +218,14 @@ async fn live(config: Config, env: Env, init: Option<String>) -> End {
     };
     tokio::select! {
         biased;
-        reason = server.failed() => failed(&reason),
+        reason = server.failed() => {
+            let end = failed(&reason);
+            if matches!(end, End::Removed) {
+                // Clients are told that it has stopped; who does not listen sees its connection break.
+                let _ = within(FAREWELL, server.stop()).await;
+            }
+            end
+        }
         never = tell(&server, init, &greeting) => match never {},
         number = signals.next() => {
             if !server.is_ready() {
