@@ -66,7 +66,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn revisions(&self) -> (i64, i64);
     /// Bytes on disk without preallocation; live bytes.
     fn sizes(&self) -> (u64, u64);
-    /// The first of [`Backend::sizes`], for a look at every write.
+    /// The first of [`Backend::sizes`] and what is still to be written, for a look at every write.
     fn db_bytes(&self) -> u64;
     /// Cleans to the stated share and completes when that is done. The cleaning goes on when the
     /// future is dropped.
