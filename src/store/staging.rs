@@ -153,7 +153,13 @@ impl Staging {
         }
         self.first_min = page.label.first;
         match page.kind {
-            kind::RECORDS => self.state.load_page(number, &page.payload).map_err(Error::Snapshot)?,
+            kind::RECORDS => {
+                let mut records = mvcc::records(number, &page.payload).flatten();
+                if records.any(|(place, _)| place.page() >= number.behind(page.span)) {
+                    return Err(refused(format!("page {} holds records beyond its span", number.0)));
+                }
+                self.state.load_page(number, &page.payload).map_err(Error::Snapshot)?;
+            }
             kind::TABLE => {
                 if number.0 < self.mark.table_from {
                     return Err(refused(format!("page {} of the table counts no more", number.0)));
