@@ -434,10 +434,19 @@ func main() {
 			s.sequence(seed+number, steps)
 		}
 		s.hash()
+		// Fewer, for users cost more to make; longer, for rights to change meanwhile.
+		newRights(s, conn).sequences(seed+sequences, sequences/100, 4*steps)
 		return
 	}
 	for s.step = range steps {
 		s.act()
+	}
+	// Among all else they are rare, and mostly without a lease.
+	for range steps / 50 {
+		s.grant()
+		for range 8 {
+			s.claim()
+		}
 	}
 	s.expire()
 	s.settleAll()
@@ -457,5 +466,6 @@ func main() {
 	s.hash()
 	rights := newRights(s, conn)
 	rights.table()
+	rights.members()
 	rights.wander(steps)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -135,6 +136,24 @@ func (s *session) claimant(name string) int64 {
 	return s.held[name]
 }
 
+// Who observes is told of the leader, then of what it proclaims.
+func (s *session) observe(leader *elect.LeaderKey) {
+	ctx, stop := context.WithTimeout(s.ctx, patience)
+	defer stop()
+	look := &elect.LeaderRequest{Name: leader.Name}
+	stream, err := s.elections.Observe(ctx, look)
+	if err != nil {
+		panic(err)
+	}
+	seen, err := stream.Recv()
+	answer(s, "observe", look, seen, err)
+	ask := &elect.ProclaimRequest{Leader: leader, Value: []byte("observed")}
+	if got, err := s.elections.Proclaim(ctx, ask); answer(s, "proclaim", ask, got, err) {
+		seen, err = stream.Recv()
+		answer(s, "observe", look, seen, err)
+	}
+}
+
 func (s *session) claim() {
 	n := s.rng.Intn(3)
 	seat, place := fmt.Sprint("lock", n), fmt.Sprint("seat", n)
@@ -157,6 +176,7 @@ func (s *session) claim() {
 		got, err := s.elections.Campaign(s.ctx, ask)
 		if answer(s, "campaign", ask, got, err) {
 			s.leaders[place] = got.Leader
+			s.observe(got.Leader)
 		} else {
 			s.held[place] = 0
 		}

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"math/rand"
 	"sort"
 	"strings"
 	"time"
@@ -45,6 +46,7 @@ func told(got proto.Message, err error) string {
 	}
 	if with, is := got.(interface{ GetHeader() *pb.ResponseHeader }); is && with.GetHeader() != nil {
 		header := with.GetHeader()
+		plainMembers(got, header.MemberId)
 		header.ClusterId, header.MemberId, header.RaftTerm = 0, 0, 0
 	}
 	return fmt.Sprintf("%T {%v}", got, got)
@@ -221,12 +223,12 @@ func (r *rights) calls() []call {
 		plainly("grant", r.lease.LeaseGrant, &pb.LeaseGrantRequest{ID: 10, TTL: 100}),
 		plainly("revoke none", r.lease.LeaseRevoke, &pb.LeaseRevokeRequest{ID: 99}),
 		plainly("compact", r.kv.Compact, &pb.CompactionRequest{Revision: 1 << 40}),
-		barely("member list", r.cluster.MemberList, &pb.MemberListRequest{}),
-		barely("member list, linearizable", r.cluster.MemberList, &pb.MemberListRequest{Linearizable: true}),
-		barely("member add", r.cluster.MemberAdd, &pb.MemberAddRequest{PeerURLs: []string{"bad"}}),
-		barely("member remove", r.cluster.MemberRemove, &pb.MemberRemoveRequest{ID: 1}),
-		barely("member update", r.cluster.MemberUpdate, &pb.MemberUpdateRequest{ID: 1, PeerURLs: []string{"http://127.0.0.1:1"}}),
-		barely("member promote", r.cluster.MemberPromote, &pb.MemberPromoteRequest{ID: 1}),
+		plainly("member list", r.cluster.MemberList, &pb.MemberListRequest{}),
+		plainly("member list, linearizable", r.cluster.MemberList, &pb.MemberListRequest{Linearizable: true}),
+		plainly("member add", r.cluster.MemberAdd, &pb.MemberAddRequest{PeerURLs: []string{"bad"}}),
+		plainly("member remove", r.cluster.MemberRemove, &pb.MemberRemoveRequest{ID: 1}),
+		plainly("member update", r.cluster.MemberUpdate, &pb.MemberUpdateRequest{ID: 1, PeerURLs: []string{"http://127.0.0.1:1"}}),
+		plainly("member promote", r.cluster.MemberPromote, &pb.MemberPromoteRequest{ID: 1}),
 		barely("status", r.maintenance.Status, &pb.StatusRequest{}),
 		plainly("alarms", r.maintenance.Alarm, &pb.AlarmRequest{}),
 		plainly("alarm on", r.maintenance.Alarm, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE}),
@@ -498,13 +500,34 @@ func (r *rights) wander(steps int) {
 	}
 	change := &pb.AuthUserChangePasswordRequest{Name: "root", Password: "p0"}
 	r.admin(plainly("password of root", r.auth.UserChangePassword, change))
+	r.roam(0, steps)
+}
+
+// Short ones, each with a seed of its own.
+func (r *rights) sequences(first, count int64, steps int) {
+	r.admin(plainly("user add", r.auth.UserAdd, &pb.AuthUserAddRequest{Name: "root", Password: "p0"}))
+	for seed := first; seed < first+count; seed++ {
+		r.rng = rand.New(rand.NewSource(seed))
+		r.roam(int(seed)*100, steps)
+	}
+}
+
+// Begins with auth on and new users, each with a new role that allows something.
+func (r *rights) roam(first, steps int) {
+	r.step = first
+	r.by("root", plainly("give root", r.auth.UserGrantRole, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
 	for n := range 5 {
 		name, role := fmt.Sprint("n", n), fmt.Sprint("r", n)
-		r.admin(plainly("user add", r.auth.UserAdd, &pb.AuthUserAddRequest{Name: name, Password: "p0"}),
+		key, end := r.permission()
+		r.admin(plainly("user delete", r.auth.UserDelete, &pb.AuthUserDeleteRequest{Name: name}),
+			plainly("role delete", r.auth.RoleDelete, &pb.AuthRoleDeleteRequest{Role: role}),
+			plainly("user add", r.auth.UserAdd, &pb.AuthUserAddRequest{Name: name, Password: "p0"}),
 			plainly("role add", r.auth.RoleAdd, &pb.AuthRoleAddRequest{Name: role}),
+			r.allow(role, authpb.READWRITE, key, end),
 			plainly("give", r.auth.UserGrantRole, &pb.AuthUserGrantRoleRequest{User: name, Role: role}))
 	}
-	for r.step = range steps {
+	r.admin(plainly("enable", r.auth.AuthEnable, &pb.AuthEnableRequest{}))
+	for ; r.step < first+steps; r.step++ {
 		switch n := r.rng.Intn(100); {
 		case n < 30:
 			r.by("root", r.administer())
