@@ -1,4 +1,4 @@
-// What a user of etcd's Go client sees over TLS whose token ends while it is at work: logins ENDPOINT CA_FILE.
+// What a user of etcd's Go client sees over TLS whose token ends while it is at work: logins ENDPOINTS CA CERT KEY.
 // The server's tokens live for a second or two; the client gets a new one by itself.
 package main
 
@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"os"
+	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -28,10 +29,11 @@ func main() {
 	defer cancel()
 	authorities := x509.NewCertPool()
 	authorities.AppendCertsFromPEM(must(os.ReadFile(os.Args[2])))
+	shown := []tls.Certificate{must(tls.LoadX509KeyPair(os.Args[3], os.Args[4]))}
 	open := func(user, password string) (*clientv3.Client, error) {
 		return clientv3.New(clientv3.Config{
-			Endpoints: []string{os.Args[1]}, Username: user, Password: password,
-			DialTimeout: 5 * time.Second, TLS: &tls.Config{RootCAs: authorities},
+			Endpoints: strings.Split(os.Args[1], ","), Username: user, Password: password,
+			DialTimeout: 5 * time.Second, TLS: &tls.Config{RootCAs: authorities, Certificates: shown},
 		})
 	}
 
