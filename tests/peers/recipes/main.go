@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -42,6 +43,12 @@ func short(ctx context.Context) (context.Context, context.CancelFunc) {
 
 // A recipe works until `until`, and has a while after that to finish.
 type recipe func(ctx context.Context, until time.Time) (string, error)
+
+// goesOn is true until the time is up, and on a slow machine until something was done.
+func goesOn(ctx context.Context, until time.Time, done ...*atomic.Int64) bool {
+	none := func(count *atomic.Int64) bool { return count.Load() == 0 }
+	return ctx.Err() == nil && (time.Now().Before(until) || slices.ContainsFunc(done, none))
+}
 
 func main() {
 	seconds, err := strconv.Atoi(os.Args[1])
@@ -169,14 +176,14 @@ func mutex(ctx context.Context, until time.Time) (string, error) {
 			defer holders.Done()
 			client := connect()
 			defer client.Close()
-			for time.Now().Before(until) {
+			for goesOn(ctx, until, &raised) {
 				session, err := concurrency.NewSession(client, concurrency.WithTTL(ttl), concurrency.WithContext(ctx))
 				if err != nil {
 					time.Sleep(50 * time.Millisecond)
 					continue
 				}
 				lock := concurrency.NewMutex(session, "counter-lock")
-				for time.Now().Before(until) {
+				for goesOn(ctx, until, &raised) {
 					waiting, done := context.WithTimeout(ctx, 20*time.Second)
 					err := lock.Lock(waiting)
 					done()
@@ -238,6 +245,7 @@ func raise(ctx context.Context, client *clientv3.Client, lock *concurrency.Mutex
 func election(ctx context.Context, until time.Time) (string, error) {
 	var mutex sync.Mutex
 	var leaders []int64
+	var led, observed atomic.Int64
 	var wrong error
 	var candidates sync.WaitGroup
 	for number := range 3 {
@@ -246,7 +254,7 @@ func election(ctx context.Context, until time.Time) (string, error) {
 			defer candidates.Done()
 			client := connect()
 			defer client.Close()
-			for time.Now().Before(until) {
+			for goesOn(ctx, until, &led, &observed) {
 				session, err := concurrency.NewSession(client, concurrency.WithTTL(ttl), concurrency.WithContext(ctx))
 				if err != nil {
 					time.Sleep(50 * time.Millisecond)
@@ -266,6 +274,7 @@ func election(ctx context.Context, until time.Time) (string, error) {
 							wrong = fmt.Errorf("leader of revision %d after %d", seat.Rev(), leaders[len(leaders)-1])
 						}
 						leaders = append(leaders, seat.Rev())
+						led.Add(1)
 					}
 					mutex.Unlock()
 					limited, done = short(ctx)
@@ -284,19 +293,18 @@ func election(ctx context.Context, until time.Time) (string, error) {
 		return "", err
 	}
 	watching, stop := context.WithCancel(ctx)
-	observed := 0
 	seen := make(chan struct{})
 	go func() {
 		defer close(seen)
 		for range concurrency.NewElection(session, "seat").Observe(watching) {
-			observed++
+			observed.Add(1)
 		}
 	}()
 	candidates.Wait()
 	stop()
 	<-seen
-	said := fmt.Sprintf("%d leaders one after the other, %d values observed", len(leaders), observed)
-	if wrong == nil && (len(leaders) == 0 || observed == 0) {
+	said := fmt.Sprintf("%d leaders one after the other, %d values observed", len(leaders), observed.Load())
+	if wrong == nil && (len(leaders) == 0 || observed.Load() == 0) {
 		wrong = errors.New(said)
 	}
 	return said, wrong
@@ -319,7 +327,7 @@ func stm(ctx context.Context, until time.Time) (string, error) {
 		tellers.Add(1)
 		go func() {
 			defer tellers.Done()
-			for turn := teller; time.Now().Before(until); turn++ {
+			for turn := teller; goesOn(ctx, until, &done); turn++ {
 				from, to := name(turn%accounts), name((turn*3+1)%accounts)
 				limited, cancel := short(ctx)
 				_, err := concurrency.NewSTM(client, func(memory concurrency.STM) error {
@@ -383,7 +391,7 @@ func lease(ctx context.Context, until time.Time) (string, error) {
 	count := 0
 	deadline := time.After(time.Until(until))
 	ended := false
-	for going := true; going; {
+	for going := true; going || !ended; {
 		select {
 		case renewal := <-renewals:
 			if renewal == nil {
