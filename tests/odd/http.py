@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Unusual HTTP requests, put to one server: odd paths and methods, bodies that are
-no JSON or no message, timeouts. Prints a line for each answer, without what differs
+no JSON or no message, timeouts, streams. Prints a line for each answer, without what differs
 between members. Compared with the real etcd by ci/odd.
 
     http.py HOST:PORT
 """
+import json
 import re
 import socket
 import sys
@@ -12,27 +13,35 @@ import sys
 host, port = sys.argv[1].split(':')
 
 
+def request(method, path, body, headers):
+    head = f'{method} {path} HTTP/1.1\r\nHost: {host}:{port}\r\n'
+    if body or method in ('POST', 'PUT'):
+        head += f'Content-Length: {len(body)}\r\n'
+    head += ''.join(f'{name}: {value}\r\n' for name, value in headers)
+    return head.encode('latin1') + b'\r\n' + body
+
+
+def read_head(head):
+    status, *lines = head.decode('latin1').split('\r\n')
+    return status.partition(' ')[2], {name.lower(): value.strip() for name, _, value in (line.partition(':') for line in lines)}
+
+
 def ask(method, path, body=b'', headers=()):
     """Status line, headers in order, body."""
     with socket.create_connection((host, int(port)), timeout=10) as stream:
-        head = f'{method} {path} HTTP/1.1\r\nHost: {host}:{port}\r\nConnection: close\r\n'
-        if body or method in ('POST', 'PUT'):
-            head += f'Content-Length: {len(body)}\r\n'
-        head += ''.join(f'{name}: {value}\r\n' for name, value in headers)
-        stream.sendall(head.encode('latin1') + b'\r\n' + body)
+        stream.sendall(request(method, path, body, [('Connection', 'close'), *headers]))
         answer = b''
         while piece := stream.recv(65536):
             answer += piece
     head, _, body = answer.partition(b'\r\n\r\n')
-    status, *lines = head.decode('latin1').split('\r\n')
-    names = {name.lower(): value.strip() for name, _, value in (line.partition(':') for line in lines)}
+    status, names = read_head(head)
     if names.pop('transfer-encoding', '') == 'chunked':
         whole, rest = b'', body
         while rest:
             size, _, rest = rest.partition(b'\r\n')
             whole, rest = whole + rest[:int(size, 16)], rest[int(size, 16) + 2:]
         body = whole
-    return status.partition(' ')[2], names, body
+    return status, names, body
 
 
 def show(title, answer, with_origin=False):
@@ -292,3 +301,64 @@ for line in open('tests/facts/services.tsv'):
     if len(cells) > 7 and cells[7].startswith('/v3/') and cells[7] not in apart:
         post(cells[7], b'{}')
         post(cells[7], b'{}', [('Authorization', 'Bearer nobody.1')])
+
+
+def call(path, **fields):
+    """What must succeed."""
+    status, _, body = ask('POST', '/v3/' + path, json.dumps(fields).encode())
+    assert status == '200 OK', (path, status, body)
+    return json.loads(body)
+
+
+def begin(method, path, headers, body=b''):
+    """A request whose answer goes on: status, headers, and the stream behind them."""
+    stream = socket.create_connection((host, int(port)), timeout=60).makefile('rwb')
+    stream.write(request(method, path, body, headers))
+    stream.flush()
+    head = b''
+    while (line := stream.readline()).strip():
+        head += line
+    return *read_head(head.strip()), stream
+
+
+# Who observes is told of the leader, then of what it proclaims.
+call('lease/grant', ID=79, TTL=600)
+leader = call('election/campaign', name='bw==', lease=79, value='dg==')['leader']
+status, names, stream = begin('POST', '/v3/election/observe', (), b'{"name":"bw=="}')
+for value in ('dg==', 'dw=='):
+    line = b''
+    while not line.endswith(b'\n'):
+        line += stream.read(int(stream.readline(), 16) + 2)[:-2]
+    assert json.loads(line)['result']['kv']['value'] == value, line
+    show('observed', (status, names, line))
+    call('election/proclaim', leader=leader, value='dw==')
+stream.close()
+
+
+def message(stream):
+    """The next one of a websocket, from however many frames (RFC 6455, 5.2)."""
+    first, size = stream.read(2)
+    if size >= 126:
+        size = int.from_bytes(stream.read(2 if size == 126 else 8), 'big')
+    return stream.read(size) + (b'' if first & 0x80 else message(stream))
+
+
+# A browser's watch with a login, of a key of 100 KiB: more than a frame of 16 bits holds, both ways. Last: auth stays on.
+LARGE = 'a2V5' * (100 * 1024 // 3 + 1)
+revision = call('kv/put', key=LARGE, value='dg==')['header']['revision']
+create = json.dumps({'create_request': {'key': LARGE, 'start_revision': revision}}).encode()
+call('auth/user/add', name='root', password='pw')
+call('auth/user/grant', user='root', role='root')
+call('auth/enable')
+UPGRADE = [('Connection', 'Upgrade'), ('Upgrade', 'websocket'), ('Sec-WebSocket-Version', '13'), ('Sec-WebSocket-Key', 'A' * 22 + '==')]
+for who, token in (('nobody', ''), ('a stranger', 'nobody.1'), ('root', call('auth/authenticate', name='root', password='pw')['token'])):
+    status, names, stream = begin('GET', '/v3/watch', UPGRADE + ([('Sec-WebSocket-Protocol', f'Bearer, {token}')] if token else []))
+    # One frame of text, with a mask that changes nothing.
+    stream.write(b'\x81\xff' + len(create).to_bytes(8, 'big') + bytes(4) + create)
+    stream.flush()
+    show(f'websocket of {who}', (status, names, message(stream)))
+    if who == 'root':
+        event = message(stream).replace(LARGE.encode(), b'LARGE')
+        assert b'"key":"LARGE"' in event, event[:300]
+        show('its event', (status, {}, event))
+    stream.close()
