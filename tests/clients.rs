@@ -155,6 +155,23 @@ async fn connections_that_take_all_descriptors_leave_the_disk_some() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_leave_descriptors_for_peers() {
+    const DESCRIPTORS: u32 = 400;
+    let cluster = Cluster::limited("connections", DESCRIPTORS);
+    cluster.ready(0).await;
+    let _crowd: Vec<_> = (0..DESCRIPTORS).map(|_| TcpStream::connect(&cluster.client[0])).collect();
+    let begun = Instant::now();
+    while !cluster.log(0).contains("as many as the limit of open files allows") {
+        assert!(begun.elapsed() < PATIENCE, "there is no limit: {}", cluster.log(0));
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    // Accepted, and ended for its silence.
+    let mut peer = TcpStream::connect(cluster.peer[0].trim_start_matches("http://")).unwrap();
+    peer.set_read_timeout(Some(PATIENCE)).unwrap();
+    assert_eq!(peer.read(&mut [0]).unwrap(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn txns_nest_as_deep_as_their_operations_may() {
     use pb::request_op::Request;
     let nested = |depth: usize| {

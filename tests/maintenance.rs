@@ -316,12 +316,21 @@ async fn a_member_whose_store_rots_comes_back_by_itself() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_store_that_does_not_open_is_replaced_at_the_start() {
-    let mut cluster = about_to_rot("unopened", 3).await;
-    assert_eq!(cluster.terminate(2).signal(), Some(15));
-    let (segment, _) = rot(&cluster, 2);
+    let mut cluster = about_to_rot("unopened", 1).await;
+    // Neither its identity nor its flags know of who joins, and without it that one has no quorum.
+    cluster.more();
+    let add = pb::MemberAddRequest { peer_ur_ls: vec![cluster.peer[1].clone()], is_learner: false };
+    cluster.connect(&[0]).member_add(add).await.unwrap();
+    cluster.flags = vec!["--initial-cluster-state=existing".to_owned()];
+    cluster.start(1);
+    cluster.ready(1).await;
+    until("a note of it", async || cluster.root.join("m0/member/others").exists()).await;
+    cluster.kill(0);
+    cluster.peer.pop();
+    let (segment, _) = rot(&cluster, 0);
     flip(&segment.with_file_name("manifest"), 40);
-    cluster.start(2);
-    comes_back_without(&segment, &cluster, 2).await;
+    cluster.start(0);
+    comes_back_without(&segment, &cluster, 0).await;
 }
 
 /// Members whose stores hold what [`rot`] looks for.

@@ -116,8 +116,9 @@ impl<V: Clone> ById<V> {
     pub fn from(&self, id: i64) -> impl Iterator<Item = (i64, &V)> {
         let id = id as u64;
         let first = self.leaves.range(..=id).next_back().map_or(0, |(first, _)| *first);
-        let leaves = self.leaves.range(first..).flat_map(|(_, leaf)| leaf.iter());
-        leaves.skip_while(move |(other, _)| *other < id).map(|(id, value)| (*id as i64, value))
+        let leaves = self.leaves.range(first..);
+        let all = leaves.flat_map(move |(_, leaf)| &leaf[leaf.partition_point(|(other, _)| *other < id)..]);
+        all.map(|(id, value)| (*id as i64, value))
     }
 
     /// All in order.

@@ -1,14 +1,23 @@
 //! Which lease ends when, in a time that is handed in.
 //!
 //! **Promises**: a renewal is one look-up; the next one that ends is found in O(log n). Memory: 16 bytes
-//! and some tenths for the time, as much for the order. **Never** a clock, and never ends anything:
-//! it tells.
+//! and some tenths for the time, as much for the order, where ids in a row (as a member chooses them) share a
+//! place. **Never** a clock, and never ends anything: it tells.
 
 use super::ById;
-use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeSet, BinaryHeap},
+    time::Duration,
+};
 
 /// Places in the order beyond twice what is needed, before it is made anew.
 const STALE_MIN: usize = 1_024;
+
+/// Ids that differ in their last four bits alone are a row; this is its first one.
+fn row(id: i64) -> i64 {
+    id & !15
+}
 
 /// Nanoseconds, which reach for 584 years.
 type Nanos = u64;
@@ -21,9 +30,11 @@ fn nanos(time: Duration) -> Nanos {
 pub struct Deadlines {
     /// When each ends.
     ends: ById<Nanos>,
-    /// A time at or before the end of each, and perhaps others: a renewal only moves the end, and whoever
-    /// comes up too early goes back.
+    /// A time at or before the first end of each row, and perhaps others: a renewal only moves the end, and
+    /// a row that comes up too early goes back.
     order: BinaryHeap<Reverse<(Nanos, i64)>>,
+    /// Told as ended, and neither removed nor given back: the order does not speak for them.
+    told: BTreeSet<i64>,
 }
 
 impl Deadlines {
@@ -48,16 +59,27 @@ impl Deadlines {
     pub fn set(&mut self, id: i64, end: Duration) {
         let end = nanos(end);
         let before = self.ends.insert(id, end);
-        if before.is_none_or(|before| end < before) {
-            self.order.push(Reverse((end, id)));
+        let was_told = self.told.remove(&id);
+        let lacks_place = was_told || before.is_none_or(|before| end < before);
+        if lacks_place && !self.untold(row(id)).any(|(sooner, other)| other != id && sooner <= end) {
+            self.order.push(Reverse((end, row(id))));
             if self.order.len() > 2 * self.ends.len() + STALE_MIN {
-                self.order = self.ends.iter().map(|(id, end)| Reverse((*end, id))).collect();
+                let rows: BTreeSet<i64> = self.ends.iter().map(|(id, _)| row(id)).collect();
+                let place = |row| Some(Reverse((self.untold(row).min()?.0, row)));
+                self.order = rows.into_iter().filter_map(place).collect();
             }
         }
     }
 
+    /// End and id of those in a row that the order speaks for.
+    fn untold(&self, first: i64) -> impl Iterator<Item = (Nanos, i64)> {
+        let all = self.ends.from(first).take_while(move |(id, _)| row(*id) == first);
+        all.filter(|(id, _)| !self.told.contains(id)).map(|(id, end)| (*end, id))
+    }
+
     pub fn remove(&mut self, id: i64) {
         self.ends.remove(id);
+        self.told.remove(&id);
     }
 
     /// Up to `most` leases that have ended by `now`, the first one first. Each is to be removed, or given
@@ -65,26 +87,27 @@ impl Deadlines {
     pub fn take_ended(&mut self, now: Duration, most: usize) -> Vec<i64> {
         let (now, mut ended) = (nanos(now), Vec::new());
         while ended.len() < most
-            && let Some(Reverse((at, id))) = self.order.peek().copied()
+            && let Some(place @ Reverse((at, row))) = self.order.peek().copied()
             && at <= now
         {
-            self.order.pop();
-            match self.ends.get(id) {
-                Some(end) if *end <= now => ended.push(id),
-                Some(end) => self.order.push(Reverse((*end, id))),
-                None => {}
+            // Places of one row meet at its first end, and become one.
+            while self.order.peek() == Some(&place) {
+                self.order.pop();
             }
+            let Some((end, id)) = self.untold(row).min() else { continue };
+            if end <= at {
+                self.told.insert(id);
+                ended.push(id);
+            }
+            self.order.push(Reverse((end, row)));
         }
-        // One that was granted anew may have stood there twice.
-        let mut seen = std::collections::BTreeSet::new();
-        ended.retain(|id| seen.insert(*id));
         ended
     }
 
     /// Gives back a lease that was told as ended, and was renewed or is still there.
     pub fn tell_again(&mut self, id: i64) {
-        if let Some(end) = self.ends.get(id) {
-            self.order.push(Reverse((*end, id)));
+        if let Some(end) = self.end(id) {
+            self.set(id, end);
         }
     }
 
@@ -128,7 +151,7 @@ mod tests {
         /// Granted, renewed, revoked and granted anew in any order: each is told once when it has ended.
         #[test]
         fn none_is_told_early_or_forgotten(
-            steps in prop::collection::vec((0..4_u8, 0..40_i64, 1..30_u64), 1..2_000),
+            steps in prop::collection::vec((0..4_u8, -20..20_i64, 1..30_u64), 1..2_000),
         ) {
             let mut deadlines = Deadlines::default();
             let mut model = BTreeMap::new();
@@ -151,6 +174,10 @@ mod tests {
                             model.iter().filter(|(_, end)| **end <= now).map(|(id, _)| *id).collect();
                         prop_assert_eq!(&told, &ended);
                         for id in ended {
+                            if (id + time as i64) % 3 == 0 {
+                                deadlines.tell_again(id);
+                                continue;
+                            }
                             deadlines.remove(id);
                             model.remove(&id);
                         }

@@ -48,7 +48,7 @@ use std::{
 use tail::Tail;
 use tokio::sync::Notify;
 
-pub use reading::{LogPage, Pages, Unapplied, unapplied};
+pub use reading::{LogPage, Pages, Unapplied, start, unapplied};
 pub use storage::Wanted;
 pub use writer::Writer;
 

@@ -44,6 +44,16 @@ impl Pages {
     }
 }
 
+/// The last entry that was dropped, which a store must hold to go with this log.
+pub async fn start(env: &Env, dir: PathBuf) -> Result<u64, Error> {
+    let (_, mut pages) = Pages::open(env, dir).await?;
+    let mut start = 0;
+    while let Some(page) = pages.next().await? {
+        start = start.max(page.start.map_or(0, |(index, _)| index));
+    }
+    Ok(start)
+}
+
 /// The entries behind the store's mark (index, term). A log that ends below the
 /// mark, or disagrees with it, is void: it begins anew at the next start.
 pub async fn unapplied(env: &Env, dir: PathBuf, applied: (u64, u64)) -> Result<Unapplied, Error> {

@@ -193,8 +193,24 @@ impl Replica {
 
     /// Waits until this member has applied an index that was confirmed by a
     /// quorum after this call began (I7). R14 for the times.
-    pub fn read_index(&self) -> impl Future<Output = Result<(), ReadIndexError>> + Send {
-        self.shared.read_index()
+    pub async fn read_index(&self) -> Result<(), ReadIndexError> {
+        let shared = &self.shared;
+        let _reader = shared.readers.enter();
+        let (read, confirmed) = oneshot::channel();
+        match shared.inbox.push(Input::Read(read)) {
+            Ok(()) => {}
+            Err(NotTaken::Full) => return Err(ReadIndexError::Timeout),
+            Err(NotTaken::Closed) => return Err(ReadIndexError::Stopped),
+        }
+        let index = confirmed.await.unwrap_or(Err(ReadIndexError::Stopped))?;
+        if shared.store.applied_index() >= index {
+            return Ok(());
+        }
+        tokio::select! {
+            biased;
+            () = shared.store.wait_applied(index) => Ok(()),
+            () = shared.loop_ended() => Err(ReadIndexError::Stopped),
+        }
     }
 
     pub fn status(&self) -> Status {

@@ -5,7 +5,7 @@ use super::{
         read_index::Readers,
         waiters::{RequestIds, Waiters},
     },
-    errors::{ProposeError, ReadIndexError},
+    errors::ProposeError,
     inbox::{Inbox, Input, NotTaken},
     options::{Bounds, Observer},
 };
@@ -156,26 +156,6 @@ impl Shared {
     pub async fn loop_ended(&self) {
         let mut ended = self.ended.subscribe();
         let _ = ended.wait_for(|ended| ended & Part::Loop as u8 != 0).await;
-    }
-
-    /// See [`super::Replica::read_index`].
-    pub async fn read_index(&self) -> Result<(), ReadIndexError> {
-        let _reader = self.readers.enter();
-        let (read, confirmed) = oneshot::channel();
-        match self.inbox.push(Input::Read(read)) {
-            Ok(()) => {}
-            Err(NotTaken::Full) => return Err(ReadIndexError::Timeout),
-            Err(NotTaken::Closed) => return Err(ReadIndexError::Stopped),
-        }
-        let index = confirmed.await.unwrap_or(Err(ReadIndexError::Stopped))?;
-        if self.store.applied_index() >= index {
-            return Ok(());
-        }
-        tokio::select! {
-            biased;
-            () = self.store.wait_applied(index) => Ok(()),
-            () = self.loop_ended() => Err(ReadIndexError::Stopped),
-        }
     }
 
     /// See [`super::Replica::transfer_leadership`].

@@ -21,6 +21,7 @@ use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::panic::PanicHookInfo;
 use std::process::ExitCode;
+use tokio::sync::Semaphore;
 
 /// Threads that serve the disk: log, store, checkpoint, cleaner and zeroing may all sync at once, and one reads.
 const IO_THREADS: usize = 6;
@@ -177,7 +178,9 @@ enum End {
     BySignal(i32),
 }
 
-fn run_member(config: Config, env: Env, init: Option<String>) -> ExitCode {
+fn run_member(mut config: Config, env: Env, init: Option<String>) -> ExitCode {
+    config.http.connections =
+        Semaphore::new(os::descriptors::for_clients().min(Semaphore::MAX_PERMITS)).into();
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("api").build() {
         Ok(runtime) => runtime,
         Err(error) => {

@@ -37,9 +37,6 @@ const NOTES_MAX: usize = 1 << 14;
 const PREVIOUS_MAX: usize = 256;
 /// Notes that are seen to before others get their turn.
 const NOTES_AT_ONCE: usize = 32;
-/// After a change that woke many streams the next ones gather for so long, and share their frames and writes. One
-/// that comes later, or after one that few watch, leaves at once.
-const GATHER_TIME: Duration = Duration::from_millis(2);
 /// Room that is made at once for the watchers of a change.
 const TOLD_OFTEN: usize = 32;
 /// Watchers that leave the index under one lock.
@@ -276,7 +273,6 @@ impl Hub {
                 self.desk.more.notified().await;
                 continue;
             }
-            let is_all = notes.len() < NOTES_AT_ONCE;
             for note in notes {
                 match note {
                     Note::Change(change) => self.tell(&change, &mut waiting),
@@ -291,14 +287,8 @@ impl Hub {
                     waiting.wake();
                 }
             }
-            let gathers = is_all && waiting.is_wide();
             waiting.wake();
-            if gathers {
-                crate::reached!("changes gathered for many streams");
-                self.clock.sleep(GATHER_TIME).await;
-            } else {
-                task::yield_now().await;
-            }
+            task::yield_now().await;
         }
     }
 

@@ -218,11 +218,6 @@ impl Waiting {
         self.0.len() >= 1 << 12
     }
 
-    /// Whether waking them costs much more than the change did. A simulated member has few streams.
-    pub fn is_wide(&self) -> bool {
-        self.0.len() >= if cfg!(madsim) { 2 } else { 16 }
-    }
-
     pub fn wake(&mut self) {
         self.0.sort_by_key(|(client, _)| *client);
         self.0.drain(..).for_each(|(_, waker)| waker.wake());

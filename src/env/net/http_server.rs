@@ -25,6 +25,7 @@ use hyper_util::{rt::TokioIo, server::conn::auto};
 use std::{
     convert::Infallible,
     future::{Future, poll_fn},
+    io,
     net::SocketAddr,
     sync::Arc,
     task::Poll,
@@ -74,10 +75,16 @@ pub async fn serve_http<S, B>(
     let (open, mut drained) = mpsc::channel::<Infallible>(1);
     let mut accepts = Accepts::of("client");
     loop {
-        let (stream, peer) = tokio::select! {
+        let accept = async {
+            let permit = options.connections.clone().try_acquire_owned();
+            let permit = permit
+                .map_err(|_| io::Error::other("there are as many as the limit of open files allows"))?;
+            listener.accept().await.map(|accepted| (accepted, permit))
+        };
+        let ((stream, peer), permit) = tokio::select! {
             biased;
             () = stopped(&mut stop) => break,
-            accepted = listener.accept() => match accepted {
+            accepted = accept => match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     accepts.failed(&error).await;
@@ -94,7 +101,7 @@ pub async fn serve_http<S, B>(
         let open = open.clone();
         drop(tokio::spawn(async move {
             connection.await;
-            drop(open);
+            drop((open, permit));
         }));
     }
     drop(open);

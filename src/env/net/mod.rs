@@ -51,6 +51,7 @@ pub use trouble::{Trouble, trouble};
 pub use unread::{LARGE_BYTES, Unread, Weight};
 
 use std::{sync::Arc, time::Duration};
+use tokio::sync::Semaphore;
 
 /// What a server speaks on a port.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -84,6 +85,8 @@ pub struct HttpOptions {
     pub header_read_timeout: Duration,
     /// A server's answers that wait for their readers, on all ports that share this.
     pub unread: Arc<Unread>,
+    /// A permit for each connection that a server may have, on all ports that share this; more wait in the kernel.
+    pub connections: Arc<Semaphore>,
 }
 
 impl Default for HttpOptions {
@@ -101,6 +104,7 @@ impl Default for HttpOptions {
             drain: Duration::from_secs(7),
             header_read_timeout: Duration::from_secs(300),
             unread: Unread::new(UNREAD_BYTES_MAX),
+            connections: Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)),
         }
     }
 }

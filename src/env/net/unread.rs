@@ -157,8 +157,8 @@ impl Reader {
     fn hold_at(self: &Arc<Reader>, bytes: u64, now: Instant) -> Held {
         let mut readers = self.unread.readers();
         self.unread.make_room(&mut readers, now);
-        // Reads were refused before; what changed something cannot be: its client never hears of it.
-        let is_too_much = self.unread.bytes() / 2 >= self.unread.bytes_max;
+        // Reads were refused before; events and what changed something cannot be: the client never hears of it.
+        let is_too_much = self.unread.bytes() / 3 * 2 >= self.unread.bytes_max;
         let before = self.bytes.fetch_add(bytes, Relaxed);
         self.unread.bytes.fetch_add(bytes, Relaxed);
         if self.is_given_up.load(Relaxed) {
@@ -260,7 +260,7 @@ mod tests {
         slow.moved(PIECE_BYTES, at(200));
         answers.push(slow.hold_at(1 << 10, at(260)));
         assert!(is_given_up(&idle) && !is_given_up(&new));
-        assert!(is_given_up(&slow), "beyond twice the bound who asks for more is not spared");
+        assert!(is_given_up(&slow), "beyond the bound and half of it who asks for more is not spared");
         assert_eq!((unread.bytes(), unread.given_up()), (3049 << 10, 2), "they have not ended yet");
         drop(answers);
         assert_eq!(unread.bytes(), 0);

@@ -16,6 +16,8 @@ use std::{
 
 /// Held back, or a quarter of what the process may have.
 const RESERVED: usize = 32;
+/// For segments, peers and handshakes, or a quarter of what the process may have.
+const NOT_FOR_CLIENTS: usize = 2_048;
 
 static RESERVE: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
@@ -23,9 +25,17 @@ fn reserve() -> MutexGuard<'static, Vec<File>> {
     RESERVE.lock().expect("nothing panics while this is locked")
 }
 
+fn allowed() -> usize {
+    getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)
+}
+
 fn reserved() -> usize {
-    let allowed = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    usize::try_from(allowed / 4).unwrap_or(usize::MAX).min(RESERVED)
+    (allowed() / 4).min(RESERVED)
+}
+
+/// How many connections clients may have: without the rest a member could not reach its peers again.
+pub fn for_clients() -> usize {
+    allowed() - (allowed() / 4).min(NOT_FOR_CLIENTS)
 }
 
 /// Takes as many as the system lets a process have; a shell's default is meant for old programs.

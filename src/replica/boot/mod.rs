@@ -8,6 +8,7 @@ pub mod bootstrap;
 pub mod first_start;
 pub mod identity;
 pub mod memory;
+mod others;
 mod repair;
 pub mod rot;
 pub mod start;

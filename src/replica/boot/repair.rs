@@ -1,25 +1,29 @@
 //! A whole store from another member, in the place of one that rots.
 //!
-//! A store holds only what is committed, so anybody's does as well, if it is no older: the log, which has all
-//! that this member voted for and acknowledged, goes on behind it as after any snapshot (I3). Where the rotten
-//! one does not even tell how far it was, only a store that a quorum confirms is certainly no older.
+//! A store holds only what is committed, so anybody's does as well that reaches to where the log begins. The log
+//! has all that this member voted for and acknowledged: it goes on behind a newer store as after any snapshot,
+//! and an older one is what a kill leaves of a store that lagged (I3). No quorum is needed.
 //!
 //! **Promises** that the rotten store stays until a whole one is durable beside it, and gives way in one step.
 //! **Never** runs beside raft: the member has no vote meanwhile.
 
-use super::identity::STORE;
+use super::{
+    identity::{LOG, STORE},
+    others::Others,
+};
 use crate::replica::{
     errors::StartError,
     options::Options,
     peers::question::{self, Asking, Standing},
     removal,
-    snapshots::repair,
+    snapshots::{Failure, repair},
     wire::settings::PeerSettings,
 };
 use crate::{
     env::Env,
+    log,
     members::{Member, Members, REMOVED},
-    store::{Rotten, Store},
+    store::{self, Rotten},
 };
 use quorate_proto::quorate::v1::SnapshotWish;
 use std::collections::BTreeMap;
@@ -27,45 +31,28 @@ use std::collections::BTreeMap;
 /// Election timeouts between two rounds of all members, at most.
 const PAUSE_MAX: u32 = 8;
 
-/// What is known of a member whose store rots.
-pub struct Remains {
-    pub member_id: u64,
-    pub cluster_id: u64,
-    /// Where other members were seen.
-    pub others: Vec<(u64, String)>,
-    /// The last entry that was applied; 0: not known.
-    pub applied: u64,
-}
-
-impl Remains {
-    /// Of a store that is open; waits until nobody writes to it any more.
-    pub async fn of(store: &Store, member_id: u64, cluster_id: u64) -> Remains {
-        store.ended().await;
-        Remains {
-            member_id,
-            cluster_id,
-            others: store.members().others(member_id),
-            applied: store.applied_index(),
-        }
-    }
-}
-
 /// Asks the others until one has given its store. The caller holds the directory's lock.
-pub async fn replace_store(env: &Env, options: &Options, remains: &Remains) -> Result<(), StartError> {
-    let settings = PeerSettings::of(options, remains.member_id, remains.cluster_id);
-    let rotten = Rotten::new(env, options.dir.join(STORE), &options.store, remains.cluster_id);
-    let wish = SnapshotWish { index_min: remains.applied };
+pub async fn replace_store(
+    env: &Env,
+    options: &Options,
+    settings: &PeerSettings,
+    others: &Others,
+) -> Result<(), StartError> {
+    let rotten = Rotten::new(env, options.dir.join(STORE), &options.store, settings.cluster_id);
+    let wish = SnapshotWish { index_min: log::start(env, options.dir.join(LOG)).await? };
     let mut pause = 1;
     loop {
-        for giver in givers(env, options, remains).await? {
+        for giver in givers(env, options, settings, others).await? {
             let from = format!("{:x}", giver.id);
-            match repair::fetch(&giver, wish, &rotten, &settings, &*env.clock).await {
+            match repair::fetch(&giver, wish, &rotten, settings, &*env.clock).await {
                 Ok(incoming) => {
                     let index = incoming.position().index;
                     rotten.replace_by(incoming).await?;
                     tracing::warn!(from, index, "replaced the rotten store by that of another member");
                     return Ok(());
                 }
+                // This member's own disk: nobody else's store would fare better.
+                Err(Failure::Store(error @ store::Error::PageFile(_))) => return Err(error.into()),
                 Err(error) => tracing::warn!(from, %error, "got no store from a member"),
             }
         }
@@ -77,22 +64,27 @@ pub async fn replace_store(env: &Env, options: &Options, remains: &Remains) -> R
 }
 
 /// The other members as those know them who run: first these, then who joined or moved since.
-async fn givers(env: &Env, options: &Options, remains: &Remains) -> Result<Vec<Member>, StartError> {
-    let answers = question::ask(env, &remains.others, &Asking::of(options)).await;
+async fn givers(
+    env: &Env,
+    options: &Options,
+    settings: &PeerSettings,
+    others: &Others,
+) -> Result<Vec<Member>, StartError> {
+    let answers = question::ask(env, &others.urls, &Asking::of(options)).await;
     let running: BTreeMap<u64, Members> = answers
         .into_iter()
         .filter(|(_, answer)| {
-            answer.standing == Standing::Running && answer.members.cluster_id == remains.cluster_id
+            answer.standing == Standing::Running && answer.members.cluster_id == settings.cluster_id
         })
         .map(|(id, answer)| (id, answer.members))
         .collect();
-    if running.values().any(|members| members.removed.contains(&remains.member_id)) {
+    if running.values().any(|members| members.removed.contains(&settings.member_id)) {
         removal::remember(&*env.disk, &options.dir).await;
         return Err(StartError::Other(REMOVED.to_owned()));
     }
     let named: BTreeMap<_, _> = running.values().flat_map(|members| &members.members).collect();
     let mut givers: Vec<Member> =
-        named.into_values().filter(|member| member.id != remains.member_id).cloned().collect();
+        named.into_values().filter(|member| member.id != settings.member_id).cloned().collect();
     givers.sort_by_key(|member| !running.contains_key(&member.id));
     Ok(givers)
 }

@@ -16,15 +16,15 @@
 
 use super::{
     identity::{self, Known, STORE},
-    repair::{self, Remains},
+    others::Others,
+    repair,
 };
-use crate::replica::{errors::StartError, options::Options, shared::Shared};
+use crate::replica::{errors::StartError, options::Options, shared::Shared, wire::settings::PeerSettings};
 use crate::{
     env::{
         Disk, Env,
         disk::{Open, put_in_place},
     },
-    members::Members,
     pagefile::{self, PageNumber},
     store::{self, Applier, Position, Rot, Store},
 };
@@ -87,38 +87,34 @@ async fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Note>, StartError> 
     })
 }
 
-/// Opens the store; one with rot in it is replaced first. `named`: the members that flags tell of.
+/// Opens the store; one with rot in it is replaced first.
 pub async fn open_whole(
     env: &Env,
     options: &Options,
     known: &Known,
-    named: &Members,
 ) -> Result<(Store, Applier, Position), StartError> {
     let (disk, dir) = (&*env.disk, &options.dir);
-    let Known { member_id, cluster_id, .. } = *known;
     for tries_left in (0..=REPAIRS_MAX).rev() {
         let opened = Store::open(env, dir.join(STORE), options.store.clone(), known.as_members()).await;
-        let (error, remains) = match opened {
+        let error = match opened {
             Ok((store, applier, position)) => {
                 let Err(error) = look_again(disk, dir, &store).await else {
                     return Ok((store, applier, position));
                 };
                 drop(applier);
-                (error, Remains::of(&store, member_id, cluster_id).await)
+                store.ended().await;
+                error
             }
-            Err(error) => {
-                let mut others = [known.as_members().others(member_id), named.others(member_id)].concat();
-                others.sort();
-                others.dedup();
-                (in_the_way(disk, dir, error).await, Remains { member_id, cluster_id, others, applied: 0 })
-            }
+            Err(error) => in_the_way(disk, dir, error).await,
         };
-        let is_alone = remains.others.is_empty() || options.force_new_cluster;
+        let others = Others::read(disk, dir, known).await;
+        let is_alone = others.urls.is_empty() || options.force_new_cluster;
         if !matches!(error, StartError::Rot(_)) || is_alone || tries_left == 0 {
             return Err(error);
         }
         tracing::error!(%error, "there is rot in the store: this member starts once it has a whole one");
-        repair::replace_store(env, options, &remains).await?;
+        let settings = PeerSettings::of(options, known.member_id, known.cluster_id);
+        repair::replace_store(env, options, &settings, &others).await?;
         crate::reached!("a store repaired at the start");
     }
     unreachable!("the last try returns")
@@ -163,23 +159,30 @@ async fn look_again(disk: &dyn Disk, dir: &Path, store: &Store) -> Result<(), St
 }
 
 /// Waits for rot, takes the member out and has its store replaced, once; else ends with the member.
-pub async fn watch(shared: Arc<Shared>, options: Options) {
+pub async fn watch(shared: Arc<Shared>, options: Options, mut others: Others) {
+    let (disk, dir) = (&*shared.env.disk, &options.dir);
     let mut rot = shared.store.rot();
-    // Rot that apply met is told before the loop ends for it.
-    let found = tokio::select! {
-        biased;
-        found = rot.wait_for(Option::is_some) => found.ok().and_then(|found| found.clone()),
-        () = shared.loop_ended() => None,
+    let found = loop {
+        // Rot that apply met is told before the loop ends for it.
+        tokio::select! {
+            biased;
+            found = rot.wait_for(Option::is_some) => break found.ok().and_then(|found| found.clone()),
+            () = shared.loop_ended() => break None,
+            () = shared.env.clock.sleep(options.election_timeout) => {}
+        }
+        others.follow(disk, dir, &shared.store.members()).await;
     };
     let Some(found) = found else { return };
-    take_out(&shared, &options.dir, 2 * options.election_timeout, &found).await;
-    let remains = Remains::of(&shared.store, shared.member_id, shared.cluster_id).await;
-    if remains.others.is_empty() {
+    take_out(&shared, dir, 2 * options.election_timeout, &found).await;
+    shared.store.ended().await;
+    others.follow(disk, dir, &shared.store.members()).await;
+    if others.urls.is_empty() {
         return tracing::error!("there is no other member to give a whole store: restore a snapshot");
     }
     let repaired = async {
-        let _lock = identity::claim(&*shared.env.disk, &options.dir).await?;
-        repair::replace_store(&shared.env, &options, &remains).await
+        let _lock = identity::claim(disk, dir).await?;
+        let settings = PeerSettings::of(&options, shared.member_id, shared.cluster_id);
+        repair::replace_store(&shared.env, &options, &settings, &others).await
     };
     let reason = repaired.await.map_or_else(|error| error.to_string(), |()| REPAIRED.to_owned());
     shared.after_rot.send_replace(Some(reason));

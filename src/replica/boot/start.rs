@@ -8,7 +8,9 @@
 use super::{
     bootstrap, first_start,
     identity::{self, LOG},
-    memory, rot, survivor,
+    memory,
+    others::Others,
+    rot, survivor,
 };
 use crate::replica::{
     apply::{
@@ -85,6 +87,7 @@ pub async fn start(
         first_known: Mutex::new(Members::default()),
         blanks: Blanks::default(),
         acknowledged: Acknowledged::default(),
+        giving: tokio::sync::Mutex::default(),
         serving: Mutex::default(),
     });
     let mut accepting = Vec::new();
@@ -158,13 +161,14 @@ async fn start_behind(
     };
     let first_known = known.as_members();
 
-    let (store, mut applier, mut position) =
-        rot::open_whole(&env, &options, &known, &identity.initial).await?;
+    let (store, mut applier, mut position) = rot::open_whole(&env, &options, &known).await?;
     if options.force_new_cluster && !begins {
         position = survivor::go_on_alone(&env, &options, &known, &store, &mut applier, position).await?;
     }
     identity::refuse_anothers(&known, &store.members(), &identity)?;
     survivor::speak_if_alone(disk, dir, &mut known, &position).await?;
+    let mut others = Others::read(disk, dir, &known).await;
+    others.follow(disk, dir, &store.members()).await;
     store.observe(metrics.clone());
     let conf_state = message::conf_state_from_wire(&position.conf_state);
     let mark = (position.index, position.term);
@@ -311,6 +315,6 @@ async fn start_behind(
         asks: asks.clone(),
         peers,
     });
-    drop(task::spawn(rot::watch(shared.clone(), options)));
+    drop(task::spawn(rot::watch(shared.clone(), options, others)));
     Ok((shared, asks))
 }

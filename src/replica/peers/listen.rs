@@ -70,6 +70,8 @@ pub struct Host {
     pub serving: Mutex<Option<Serving>>,
     pub blanks: Blanks,
     pub acknowledged: Acknowledged,
+    /// Locked while the store goes to a member whose own one rots.
+    pub giving: tokio::sync::Mutex<()>,
 }
 
 impl Host {
@@ -192,6 +194,14 @@ impl Host {
             }
             (Purpose::Repair, Some(serving)) => {
                 pulse.allow(self.snapshot_beats_max);
+                // Ids can be forged; only certificates keep strangers away from a peers' port.
+                let is_out =
+                    members.members.contains_key(&hello.from) && !serving.peers.is_connected(hello.from);
+                let Some(_turn) = self.giving.try_lock().ok().filter(|_| is_out) else {
+                    reader.expect().await?;
+                    let word = "a store is given to members that do not run, one at a time".to_owned();
+                    return frame::write(&mut writer, Body::SnapshotAnswer(word)).await;
+                };
                 let rate = self.snapshot_send_rate;
                 repair::give((&mut reader, &mut writer), hello.from, &serving.shared, rate, pulse).await
             }

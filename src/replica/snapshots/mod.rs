@@ -8,6 +8,8 @@ pub mod receive;
 pub mod repair;
 pub mod send;
 
+pub use pages::Failure;
+
 use crate::{
     env::{Clock, Moment},
     replica::options::{Observer, Step, Traffic, Way},

@@ -1,7 +1,7 @@
 //! A snapshot that is asked for, by a member whose store rots and whose raft does not run. Any member gives one.
 //!
-//! **Promises** that what is given holds the entry that was named; where none was, all that a quorum knows as
-//! committed. **Never** touches a log: what its member voted for and acknowledged stays as it is.
+//! **Promises** that what is given holds the entry that was named. **Never** touches a log: what its member
+//! voted for and acknowledged stays as it is.
 
 use super::{
     Passage,
@@ -53,9 +53,6 @@ pub async fn give<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
 
 async fn wished(body: Body, shared: &Shared) -> Result<SnapshotReader, Failure> {
     let Body::SnapshotWish(SnapshotWish { index_min }) = body else { return Err(Failure::unexpected(body)) };
-    if index_min == 0 {
-        shared.read_index().await.map_err(Failure::refused)?;
-    }
     let applied = shared.store.applied_index();
     if applied < index_min {
         return Err(Failure::refused(format!("it has applied entry {applied}, not yet {index_min}")));

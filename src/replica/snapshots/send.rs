@@ -43,6 +43,8 @@ const JOBS_MAX: usize = 16;
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 /// ... up to this.
 const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(16);
+/// Connections in a row that may break before they have brought a page.
+const IN_VAIN_MAX: u32 = 16;
 
 /// What every job needs.
 #[derive(Clone)]
@@ -127,6 +129,8 @@ struct Transfer {
     begin: Option<SnapshotBegin>,
     /// What the peer said it has.
     progress: SnapshotProgress,
+    /// How often in a row it said the same.
+    in_vain: u32,
 }
 
 impl Sender {
@@ -176,15 +180,23 @@ impl Sender {
         let id = self.rng.next_u64();
         let message = Some(message::to_wire(&message));
         let begin = Some(SnapshotBegin { message, mark: snapshot.mark(), transfer: id });
-        self.persist(Transfer { id, to, addresses, snapshot, begin, progress: SnapshotProgress::default() })
-            .await
+        self.persist(Transfer {
+            id,
+            to,
+            addresses,
+            snapshot,
+            begin,
+            progress: SnapshotProgress::default(),
+            in_vain: 0,
+        })
+        .await
     }
 
     /// Tries again for as long as that brings the transfer further.
     async fn persist(&self, mut transfer: Transfer) -> Result<u64, Failure> {
         let mut until = None;
         loop {
-            let (had, resumes) = (transfer.progress, transfer.begin.is_none());
+            let (had, resumes) = ((transfer.progress, transfer.in_vain), transfer.begin.is_none());
             let pulse = self.pulses.start(self.settings.snapshot_beats_max);
             let sent = tokio::select! {
                 biased;
@@ -201,8 +213,11 @@ impl Sender {
                 Ok(_) | Err(Failure::Store(_)) => false,
             };
             let now = self.clock.now();
-            until = until.filter(|_| transfer.progress == had);
-            if !may_be_kept || self.pulses.is_stopped() || now >= *until.get_or_insert(now + RESUME_WITHIN) {
+            // Counted from the end of the last connection on which the peer answered.
+            until = until.filter(|_| (transfer.progress, transfer.in_vain) == had);
+            let is_stuck =
+                transfer.in_vain >= IN_VAIN_MAX || now >= *until.get_or_insert(now + RESUME_WITHIN);
+            if !may_be_kept || is_stuck || self.pulses.is_stopped() {
                 return sent;
             }
             self.clock.sleep(self.settings.ping_interval).await;
@@ -220,10 +235,12 @@ impl Sender {
             frame::write(&mut writer, Body::SnapshotBegin(begin)).await?;
         } else {
             frame::write(&mut writer, Body::SnapshotResume(transfer.id)).await?;
-            transfer.progress = match reader.expect().await? {
+            let progress = match reader.expect().await? {
                 Body::SnapshotProgress(progress) => progress,
                 body => return Err(Failure::unexpected(body)),
             };
+            transfer.in_vain = if progress == transfer.progress { transfer.in_vain + 1 } else { 0 };
+            transfer.progress = progress;
             let (to, pages) = (format!("{:x}", transfer.to), transfer.progress.pages);
             if pages > 0 {
                 crate::reached!("snapshot resumed");
