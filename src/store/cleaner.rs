@@ -511,19 +511,9 @@ impl Copying<'_> {
         let mut scan = ground.reader.scan(first);
         let mut began = self.shared.clock.now();
         let mut step = 0;
-        let mut next = first;
-        loop {
-            let page = match scan.next().await {
-                Ok(Some(page)) if page.number < end => page,
-                Ok(_) => break,
-                Err(error @ pagefile::Error::Rot { .. }) => {
-                    // Read again, and told if it is damaged indeed.
-                    self.shared.read_page(&ground.reader, next).await?;
-                    return Err(error.into());
-                }
-                Err(error) => return Err(error.into()),
-            };
-            next = page.number.behind(page.span);
+        while let Some(page) = self.shared.scan_page(&ground.reader, &mut scan).await?
+            && page.number < end
+        {
             step += page.payload.len() as u64;
             match page.kind {
                 kind::RECORDS => self.take(page).await?,

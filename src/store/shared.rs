@@ -12,7 +12,7 @@ use super::{Error, Options, Position, Rot, Sizes};
 use crate::env::{Clock, task};
 use crate::machine::State;
 use crate::mvcc::{Missing, WALKED_FOR_EACH};
-use crate::pagefile::{self, Label, Page, PageNumber, PageReader, Stager};
+use crate::pagefile::{self, Label, Page, PageNumber, PageReader, Scan, Stager};
 use bytes::Bytes;
 use prost::Message;
 use quorate_proto::quorate::v1::StoreMark;
@@ -377,6 +377,21 @@ impl Shared {
             }
             read => read,
         }
+    }
+
+    /// A scan's next page. A damaged one is read again, and told if it is so indeed; only the scan knows which one
+    /// that is, for cleaning leaves gaps between numbers.
+    pub async fn scan_page(
+        &self,
+        reader: &PageReader,
+        scan: &mut Scan,
+    ) -> Result<Option<Page>, pagefile::Error> {
+        let read = scan.next().await;
+        if let (Err(pagefile::Error::Rot { .. }), Some(number)) = (&read, scan.ahead()) {
+            crate::reached!("damage met by a scan");
+            drop(self.read_page(reader, number).await);
+        }
+        read
     }
 
     /// Damage that was read twice is told.

@@ -8,7 +8,7 @@
 use super::readers::{Holds, Seat};
 use super::shared::{Committed, Shared};
 use super::{Error, Position, Store, kind};
-use crate::pagefile::{self, Page, PageNumber, Scan, SegmentFacts};
+use crate::pagefile::{PageNumber, Scan, SegmentFacts};
 use bytes::Bytes;
 use quorate_proto::quorate::v1::SnapshotPage;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -106,20 +106,10 @@ impl SnapshotReader {
         Holds::Files { segments, scan: Arc::downgrade(scan) }
     }
 
-    /// The scan's next page. Damage is read again, and told: who asks for a snapshot would ask again and again.
-    async fn read(&self, scan: &mut Scan) -> Result<Option<Page>, Error> {
-        let read = scan.next().await;
-        if let (Err(pagefile::Error::Rot { .. }), Some(number)) = (&read, scan.ahead()) {
-            crate::reached!("damage met by a snapshot");
-            let reader = self.shared.ground().reader.clone();
-            self.shared.read_page(&reader, number).await?;
-        }
-        Ok(read?)
-    }
-
     async fn scanned(&self, scan: &mut Scan) -> Result<Option<SnapshotPage>, Error> {
         let mark = &self.committed;
-        while let Some(page) = self.read(scan).await? {
+        let ground = self.shared.ground();
+        while let Some(page) = self.shared.scan_page(&ground.reader, scan).await? {
             if page.number >= mark.mark_page {
                 break;
             }

@@ -27,8 +27,8 @@ impl<'a> Walk<'a> {
         let ground = self.view.ground();
         loop {
             if let Some(scan) = &mut self.scan {
-                match scan.next().await {
-                    Ok(Some(page)) => {
+                match self.view.shared().scan_page(&ground.reader, scan).await? {
+                    Some(page) => {
                         let behind = page.number.behind(page.span);
                         if behind <= self.next {
                             continue;
@@ -42,13 +42,7 @@ impl<'a> Walk<'a> {
                             }));
                         }
                     }
-                    Ok(None) => self.scan = None,
-                    Err(error @ crate::pagefile::Error::Rot { .. }) => {
-                        // Read again, and told if it is damaged indeed.
-                        self.view.shared().read_page(&ground.reader, self.next).await?;
-                        return Err(error.into());
-                    }
-                    Err(error) => return Err(error.into()),
+                    None => self.scan = None,
                 }
                 continue;
             }

@@ -43,7 +43,9 @@ async fn look(disk: &TestDisk, model: &Model, about: &str) -> bool {
     let store = still.store.clone();
     let (revision, compacted) = store.revisions();
     assert_eq!((revision, compacted), (model.revision(), model.compacted), "{about}");
-    let mut failed = false;
+    // A walk over all pages, across the gaps that cleaning left.
+    let mut failed = store.hash_kv(0).await.is_err();
+    assert!(!failed || store.rot().borrow().is_some(), "{about}: what a walk meets is told");
     for at in compacted..=revision {
         let request = quorate_proto::etcdserverpb::RangeRequest {
             key: vec![0].into(),
