@@ -282,6 +282,8 @@ impl RaftLoop {
             waiters.answer(id, || Err(why.into()));
         } else if let Some(proposal) = waiters.mark_unsent(id) {
             crate::reached!("forwarded proposal comes back");
+            // From who has just handed over: the next leader is known already, and no tick is waited for.
+            self.retry_parked |= self.parts.shared.env.clock.now() < self.roles.new_until;
             self.park(proposal);
         }
     }
@@ -441,8 +443,13 @@ impl RaftLoop {
             .iter()
             .filter(|voter| **voter != own)
             .filter_map(|voter| progress.get(*voter).map(|progress| (*voter, progress)))
-            .filter(|(voter, progress)| if target == 0 { progress.recent_active } else { *voter == target })
-            .max_by_key(|(voter, progress)| (progress.matched, Reverse(*voter)))
+            // Raft forgets who was active once in an election timeout.
+            .filter(
+                |(voter, _)| {
+                    if target == 0 { self.parts.peers.is_connected(*voter) } else { *voter == target }
+                },
+            )
+            .max_by_key(|(voter, progress)| (progress.recent_active, progress.matched, Reverse(*voter)))
             .map(|(voter, _)| voter);
         let Some(to) = most_advanced else { return false };
         tracing::info!("{own:x} starts to transfer leadership to {to:x}");

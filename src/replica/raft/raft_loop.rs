@@ -165,7 +165,12 @@ impl RaftLoop {
                 hold_until: 0,
                 parting: 0,
             },
-            roles: Roles { role: StateRole::Follower, committed: (hard_state.commit, 0), settles: None },
+            roles: Roles {
+                role: StateRole::Follower,
+                committed: (hard_state.commit, 0),
+                settles: None,
+                new_until: now,
+            },
             sight: Sight::default(),
             configuration: Configuration {
                 conf_state,

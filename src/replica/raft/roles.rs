@@ -4,6 +4,7 @@
 //! anything else happens in the turn.
 
 use super::raft_loop::RaftLoop;
+use crate::env::Moment;
 use raft::{INVALID_ID, StateRole};
 use std::sync::atomic::Ordering;
 
@@ -13,6 +14,8 @@ pub(super) struct Roles {
     pub(super) committed: (u64, u64),
     /// The first commit in this term: once it is applied, nothing of earlier terms is still to come.
     pub(super) settles: Option<u64>,
+    /// Until then the leader is a new one.
+    pub(super) new_until: Moment,
 }
 
 impl RaftLoop {
@@ -77,6 +80,7 @@ impl RaftLoop {
             shared.published.leader_changes.fetch_add(1, Ordering::Relaxed);
             self.reads.leader_is(leader);
             self.sight.heard();
+            self.roles.new_until = shared.env.clock.now() + self.ticker.heartbeat;
             self.retry_parked = true;
         }
     }
