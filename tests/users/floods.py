@@ -151,6 +151,13 @@ def idle(_):
     time.sleep(SECONDS)
 
 
+def neighbours(_):
+    """No attack: what it costs the honest one that attackers run on the member's own processors."""
+    deadline = time.monotonic() + SECONDS
+    while time.monotonic() < deadline:
+        pass
+
+
 def bombs(_):
     """Thousands of messages of 12 KB, each of which unpacks to 12 MB."""
     call = CALL + literal(b'grpc-encoding', b'gzip')
@@ -212,7 +219,7 @@ def main():
         calm = honest(time.monotonic() + 2)
         print(f'nobody: {calm[0]:.1f} ms, p99 {calm[1]:.1f} ms, {memory(member.pid, "VmRSS") >> 20} MiB')
         failed = False
-        for name, attack in {**FLOODS, **STALLS, 'idle': idle, 'gzip bombs': bombs}.items():
+        for name, attack in {'busy neighbours': neighbours, **FLOODS, **STALLS, 'idle': idle, 'gzip bombs': bombs}.items():
             if kinds and name not in kinds:
                 continue
             before = memory(member.pid, 'VmRSS')

@@ -37,8 +37,10 @@ const HASTY_BYTES: usize = 2 << 10;
 /// The largest frame that every peer takes (RFC 9113, 4.2).
 const FRAME_BYTES: usize = 16 << 10;
 
+const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RESET: u8 = 3;
+const SETTINGS: u8 = 4;
 const PING: u8 = 6;
 const CONTINUATION: u8 = 9;
 const END_STREAM: u8 = 0x1;
@@ -163,7 +165,7 @@ impl Passage {
                     self.begun = true;
                     if head.kind != HEADERS {
                         self.pings += usize::from(head.kind == PING && head.flags & ACK == 0);
-                        self.resets += usize::from(head.kind == RESET);
+                        self.resets += usize::from(head.is_like_a_reset());
                         *after = FRAME_HEAD + head.length;
                         continue;
                     }
@@ -199,6 +201,12 @@ impl Head {
         let &[l0, l1, l2, kind, flags, s0, s1, s2, s3] = bytes.first_chunk::<FRAME_HEAD>()?;
         let length = u32::from_be_bytes([0, l0, l1, l2]) as usize;
         Some(Head { length, kind, flags, stream: [s0, s1, s2, s3] })
+    }
+
+    /// It makes work, brings no call further, and no window bounds how many come.
+    fn is_like_a_reset(self) -> bool {
+        matches!(self.kind, RESET | SETTINGS)
+            || (self.kind, self.length, self.flags & END_STREAM) == (DATA, 0, 0)
     }
 
     fn write(self, out: &mut Vec<u8>) {

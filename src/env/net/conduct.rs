@@ -5,7 +5,8 @@
 //! less often from then on. A ping is too early if it comes sooner than [`Conduct::new`] allows behind the one
 //! before, or at all while no call is open; what is sent to the client meanwhile forgives it all, since clients measure
 //! with pings how fast they receive. Resets are allowed, but each costs a call: beyond [`RESETS_A_SECOND`] the client
-//! is read more slowly, so that others are served as ever. **Never** closes anything.
+//! is read more slowly, so that others are served as ever. Settings and empty data count as resets.
+//! **Never** closes anything.
 
 use super::unread::{Reader, Unread};
 use crate::env::timer::now;

@@ -31,7 +31,7 @@ use std::{
     task::Poll,
     time::Duration,
 };
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, watch};
 use tower_service::Service;
 
@@ -57,6 +57,8 @@ pub struct ClientName(pub Arc<str>);
 const PENDING_RESETS_MAX: usize = 1024;
 /// For who is cut off, to read why.
 const FAREWELL: Duration = Duration::from_secs(1);
+/// What is taken from it meanwhile.
+const FAREWELL_BYTES: u64 = 64 << 10;
 
 /// Serves gRPC and HTTP/1.1 on one port until `stop` turns true (or its sender
 /// is gone), then drains.
@@ -226,7 +228,13 @@ async fn calm_down(mut out: Gathered<impl AsyncRead + AsyncWrite + Unpin>) {
         }
         out.shutdown().await?;
         // What is left unread would make the kernel drop what was sent.
-        tokio::io::copy(&mut out, &mut tokio::io::sink()).await
+        if tokio::io::copy(&mut (&mut out).take(FAREWELL_BYTES), &mut tokio::io::sink()).await?
+            == FAREWELL_BYTES
+        {
+            // It floods on, and waits for nothing.
+            std::future::pending::<()>().await;
+        }
+        io::Result::Ok(())
     };
     drop(within(FAREWELL, farewell).await);
 }
