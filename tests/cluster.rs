@@ -306,11 +306,8 @@ async fn the_directory_of_another_member_or_cluster_does_no_harm() {
     std::fs::rename(foreign.root.join("m0"), &third).unwrap();
     cluster.start(2);
     cluster.ready(2).await;
-    let begun = Instant::now();
-    while !cluster.log(2).contains("request cluster ID mismatch") {
-        assert!(begun.elapsed() < processes::PATIENCE, "{}", cluster.log(2));
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let refuses = async || cluster.log(2).contains("request cluster ID mismatch").then_some(());
+    until("it refuses who dials it", refuses).await;
     processes::put_through(&cluster.connect(&[0]), "ours", "1").await;
     assert!(cluster.connect(&[2]).range(get("ours")).await.unwrap().kvs.is_empty());
 }

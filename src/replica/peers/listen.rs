@@ -1,6 +1,6 @@
 //! The receiving side of peers: what arrives on the peers' listeners.
 //!
-//! Serves four kinds of connections: raft messages, forwarded requests and other questions; snapshots, sent or asked for;
+//! Serves these kinds of connections: raft messages, forwarded requests and other questions; snapshots, sent or asked for;
 //! questions for a hash; and questions about the membership, which are answered from the first moment on, also by a
 //! member that is not started yet (so that members of a new cluster do not wait for each other). Every
 //! connection has a pulse, and there is a bound on how many there are (I10). **Never** lets into
