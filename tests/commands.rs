@@ -12,6 +12,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::sync::Arc;
 
 fn start(endpoint: &str, words: &[&str]) -> Child {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quoratectl"));
@@ -148,6 +149,9 @@ async fn a_terminal_shows_progress_and_no_password() {
     cluster.connect(&[0]).put(put("k", "v")).await.unwrap();
     let (endpoint, patient) = (&format!("--endpoints={}", cluster.client[0]), "--command-timeout=60s");
 
+    // In a shell's background SIGINT is ignored, and children inherit that; a handler they do not.
+    signal_hook::flag::register_conditional_default(signal_hook::consts::SIGINT, Arc::new(true.into()))
+        .unwrap();
     let add = [endpoint, patient, "user", "add", "u"];
     let (status, seen) = on_a_terminal(ctl, &add, &["ses\x03"]);
     assert_eq!((status.signal(), seen.as_str()), (Some(2), "Password of u: "));
