@@ -202,7 +202,7 @@ impl<B: Backend> Api<B> {
         };
         let refused = match refused {
             Refusal::OldRevision => Some(refused),
-            Refusal::UserEmpty | Refusal::NoUser if !is_asked => {
+            Refusal::UserEmpty if !is_asked => {
                 crate::reached!("auth was enabled while a request was on its way");
                 None
             }
