@@ -14,11 +14,12 @@ use crate::machine::State;
 use crate::mvcc::{Missing, WALKED_FOR_EACH};
 use crate::pagefile::{self, Label, Page, PageNumber, PageReader, Scan, Stager};
 use bytes::Bytes;
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use prost::Message;
 use quorate_proto::quorate::v1::StoreMark;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 
@@ -134,6 +135,8 @@ impl Committed {
 }
 
 pub struct Shared {
+    /// Who waits to write comes before every later look. The standard library's lock lets a reader in again
+    /// while the writer wakes up, so that looks in a row are as one long look.
     pub state: RwLock<State>,
     /// What every call asks of the state, without its lock; written under it, so that whoever saw a change
     /// there sees it here.
@@ -236,16 +239,12 @@ impl Shared {
     }
 
     pub fn state(&self) -> Look<'_> {
-        let state = match self.state.try_read() {
-            Ok(state) => state,
-            Err(TryLockError::Poisoned(_)) => panic!("no panic while the state is locked"),
-            Err(TryLockError::WouldBlock) => {
-                self.waiting.fetch_add(1, Ordering::Relaxed);
-                let state = self.state.read().expect("no panic while the state is locked");
-                self.waiting.fetch_sub(1, Ordering::Relaxed);
-                state
-            }
-        };
+        let state = self.state.try_read().unwrap_or_else(|| {
+            self.waiting.fetch_add(1, Ordering::Relaxed);
+            let state = self.state.read();
+            self.waiting.fetch_sub(1, Ordering::Relaxed);
+            state
+        });
         #[cfg(madsim)]
         crate::env::trace::walks();
         Look {
@@ -273,7 +272,7 @@ impl Shared {
         }
     }
 
-    /// Lets in who waits for the state. The lock is not fair: let go and taken again at once, it would leave
+    /// Lets in who waits for the state. Let go and taken again at once by a writer, the lock would mostly leave
     /// them out. In simulation everybody waits who comes in the meantime.
     pub async fn give_way(&self) {
         if cfg!(madsim) || self.waiting.load(Ordering::Relaxed) > 0 {
@@ -290,7 +289,7 @@ impl Shared {
     }
 
     pub fn state_mut(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().expect("no panic while the state is locked")
+        self.state.write()
     }
 
     /// Locked behind the state.

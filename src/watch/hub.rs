@@ -18,11 +18,12 @@ use crate::{
     mvcc::Record,
     store::{Listener, Store},
 };
+use parking_lot::RwLock;
 use std::{
     collections::{BTreeMap, VecDeque},
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard, RwLock,
+        Arc, Mutex, MutexGuard,
         atomic::{
             AtomicBool, AtomicU64, AtomicUsize, Ordering::AcqRel, Ordering::Acquire, Ordering::Relaxed,
         },
@@ -105,7 +106,7 @@ impl Listener for Desk {
     fn changed(&self, revision: i64, records: &mut dyn Iterator<Item = Record<'_>>) {
         let mut writer = Writer::default();
         {
-            let index = self.index.read().expect("no panic while the index is locked");
+            let index = self.index.read();
             for record in records {
                 if index.is_watched(about_record(&record).key) {
                     writer.record(&record, None);
@@ -234,12 +235,12 @@ impl Hub {
 
     pub(super) fn add(&self, watcher: Arc<Watcher>) {
         self.desk.watchers.fetch_add(1, AcqRel);
-        self.desk.index.write().expect("no panic while the index is locked").add(watcher);
+        self.desk.index.write().add(watcher);
     }
 
     pub(super) fn remove(&self, watchers: &[Arc<Watcher>]) {
         for some in watchers.chunks(GONE_AT_ONCE) {
-            let mut index = self.desk.index.write().expect("no panic while the index is locked");
+            let mut index = self.desk.index.write();
             some.iter().for_each(|watcher| index.remove(watcher));
         }
         self.desk.watchers.fetch_sub(watchers.len(), AcqRel);
@@ -303,7 +304,7 @@ impl Hub {
         };
         let mut told: Vec<(Arc<Watcher>, u32)> = Vec::with_capacity(TOLD_OFTEN);
         {
-            let index = self.desk.index.read().expect("no panic while the index is locked");
+            let index = self.desk.index.read();
             for (number, about) in (0..).zip(events.abouts()) {
                 index.each(about.key, &mut |watcher| {
                     if watcher.wants(about.deletes) {

@@ -176,3 +176,20 @@ async fn nobody_sees_a_part_of_a_long_entry() {
     assert_eq!(store.view().count(b"key", b"l", 0).await.unwrap(), 110);
     assert_eq!(early.count(b"key", b"l", 0).await.unwrap(), 300);
 }
+
+#[tokio::test]
+async fn who_waits_to_write_comes_between_two_looks() {
+    let bench = Bench::open(&TestDisk::default()).await.unwrap();
+    let shared = &*bench.store.shared;
+    for index in 1..100 {
+        std::thread::scope(|threads| {
+            let look = shared.state();
+            threads.spawn(|| shared.state_mut().applied.0 = index);
+            while shared.state.try_read().is_some() {
+                std::thread::yield_now();
+            }
+            drop(look);
+            assert_eq!(shared.state().applied.0, index);
+        });
+    }
+}
