@@ -215,7 +215,7 @@ fn lie(cluster: &Cluster, member: usize, text: &[u8], other: &[u8]) {
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[at..at + other.len()].copy_from_slice(other);
     let page =
-        (0..=at / 4096).rev().map(|page| page * 4096).find(|page| bytes[*page..].starts_with(b"QrtmPage"));
+        (0..=at / 512).rev().map(|page| page * 512).find(|page| bytes[*page..].starts_with(b"QrtmPage"));
     let page = page.expect("it lies in a page");
     let length = u32::from_le_bytes(bytes[page + 12..page + 16].try_into().unwrap()) as usize;
     let header = crc32c::crc32c(&bytes[page..page + 92]);

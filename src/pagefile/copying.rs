@@ -10,7 +10,7 @@ use super::header::{self, Header, footprint};
 use super::manifest::{Directory, Extent, Listed};
 use super::segment::{self, Segment};
 use super::writing::lay;
-use super::{Current, Error, Page, at_path, late};
+use super::{Current, Error, PACKED, Page, at_path, late};
 use crate::env::{
     Disk, File,
     disk::{Io, Open},
@@ -30,6 +30,7 @@ pub const SYNC_BYTES: u64 = 1 << 20;
 pub struct Copy {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
+    /// Of the page file: room is made in such units. The copy itself is packed.
     page_size: u64,
     id: u128,
     path: PathBuf,
@@ -160,7 +161,7 @@ impl Copy {
         assert!(page.number.0 > before, "copies come in order: {:?} after {before}", page.number);
         assert!(page.commit.0 >= self.last_commit.max(1), "commits never fall");
         assert!(u32::try_from(page.payload.len()).is_ok(), "a page holds less than 4 GiB");
-        let taken = footprint(page.payload.len(), self.page_size);
+        let taken = footprint(page.payload.len(), PACKED);
         if self.buffered > 0 && self.buffered + taken > SYNC_BYTES {
             self.flush().await?;
         }
@@ -183,9 +184,9 @@ impl Copy {
         }
         self.last_commit = page.commit.0;
         let bytes = header.encode(&page.payload);
-        self.entries.push(Entry::new(&header, header::checksum(&bytes), self.page_size));
+        self.entries.push(Entry::new(&header, header::checksum(&bytes), PACKED));
         let header = Bytes::copy_from_slice(&bytes);
-        self.buffered += lay(&mut self.buffers, header, page.payload, self.page_size);
+        self.buffered += lay(&mut self.buffers, header, page.payload, PACKED);
         Ok(())
     }
 
@@ -249,7 +250,7 @@ impl Copy {
         };
         let first_page = first.number;
         let payload = directory::encode(&self.entries);
-        let taken = footprint(payload.len(), self.page_size);
+        let taken = footprint(payload.len(), PACKED);
         if self.buffered > 0 && self.buffered + taken > SYNC_BYTES {
             self.flush().await?;
         }
@@ -258,9 +259,10 @@ impl Copy {
             length: payload.len() as u32,
             ..Header::internal(header::DIRECTORY, self.id, position, self.last_commit, 0)
         };
-        let directory = Directory { position, digest: directory::digest(&payload) };
+        let directory =
+            Directory { position, digest: directory::digest(&payload), packed: self.page_size > PACKED };
         let header = Bytes::copy_from_slice(&header.encode(&payload));
-        self.buffered += lay(&mut self.buffers, header, payload, self.page_size);
+        self.buffered += lay(&mut self.buffers, header, payload, PACKED);
         let file = self.reserve().await?;
         let end = self.at + self.buffered;
         // Nothing lists the file yet: the rest goes before the last sync.
@@ -284,6 +286,7 @@ impl Copy {
                     id: self.id,
                     path: self.path.clone(),
                     file,
+                    page_size: PACKED,
                     entries: Arc::new(std::mem::take(&mut self.entries)),
                     written: end,
                     on_disk: end,

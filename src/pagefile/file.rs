@@ -86,7 +86,7 @@ pub struct Reserve {
 
 impl PageFile {
     pub fn reader(&self) -> PageReader {
-        PageReader { index: self.index.clone(), dir: self.dir.clone(), page_size: self.page_size }
+        PageReader { index: self.index.clone(), dir: self.dir.clone() }
     }
 
     /// Adds a page to the batch; the number is known at once, the page can be
@@ -197,7 +197,7 @@ impl PageFile {
     pub async fn replace(&mut self, pages: Vec<Page>) -> Result<CommitNumber, Error> {
         self.check_sound()?;
         let mut stage = self.stager().begin();
-        stage.foreseen = Some(pages.iter().map(|page| footprint(page.payload.len(), self.page_size)).sum());
+        stage.foreseen = Some(pages.iter().map(|page| footprint(page.payload.len(), super::PACKED)).sum());
         for page in pages {
             stage.append(page).await?;
         }

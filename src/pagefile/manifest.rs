@@ -5,7 +5,7 @@
 //! Promises that after a crash the old or the new one is there, whole. Never
 //! looks into a segment.
 
-use super::{Error, FEATURES_KNOWN, FORMAT_VERSION, NUMBERS_END};
+use super::{Error, FORMAT_VERSION, NUMBERS_END};
 use crate::env::{Disk, disk::Open};
 use bytes::Bytes;
 use std::{io, path::Path};
@@ -17,6 +17,10 @@ const HEAD: usize = 56;
 const ENTRY: usize = 80;
 /// Set in the stored extent of the one segment that may still grow.
 const OPEN: u64 = 1 << 63;
+/// Set in the stored position of a packed segment's directory.
+const IS_PACKED: u64 = 1 << 63;
+/// The one incompatible feature of a manifest: it lists a packed segment.
+const HAS_PACKED: u64 = 1;
 
 /// How much of a segment counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +43,12 @@ pub(super) struct Listed {
     pub directory: Option<Directory>,
 }
 
+impl Listed {
+    pub(super) fn is_packed(&self) -> bool {
+        self.directory.is_some_and(|directory| directory.packed)
+    }
+}
+
 /// Where a sealed segment's directory stands, and what it must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Directory {
@@ -46,6 +56,8 @@ pub(super) struct Directory {
     pub position: u64,
     /// SHA-256 of its payload.
     pub digest: [u8; 32],
+    /// The segment has a page size of its own: [`super::PACKED`].
+    pub packed: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,13 +77,17 @@ impl Manifest {
         HEAD + segments * ENTRY + 4
     }
 
+    fn features(&self) -> u64 {
+        if self.segments.iter().any(Listed::is_packed) { HAS_PACKED } else { 0 }
+    }
+
     pub(super) fn encode(&self) -> Bytes {
         let length = Manifest::length(self.segments.len());
         let mut bytes = Vec::with_capacity(length);
         bytes.extend_from_slice(&MAGIC);
         bytes.extend_from_slice(&FORMAT_VERSION.to_le_bytes());
         bytes.extend_from_slice(&u32::try_from(length).expect("under 100 million segments").to_le_bytes());
-        bytes.extend_from_slice(&FEATURES_KNOWN.to_le_bytes());
+        bytes.extend_from_slice(&self.features().to_le_bytes());
         bytes.extend_from_slice(&self.page_size.to_le_bytes());
         bytes.extend_from_slice(&(self.segments.len() as u32).to_le_bytes());
         bytes.extend_from_slice(&self.synced.to_le_bytes());
@@ -87,6 +103,7 @@ impl Manifest {
             };
             bytes.extend_from_slice(&extent.to_le_bytes());
             let (position, digest) = segment.directory.map_or((0, [0; 32]), |at| (at.position, at.digest));
+            let position = if segment.is_packed() { position | IS_PACKED } else { position };
             bytes.extend_from_slice(&position.to_le_bytes());
             bytes.extend_from_slice(&digest);
         }
@@ -114,8 +131,8 @@ impl Manifest {
         }
         let length = u32::from_le_bytes(fields.take()) as usize;
         let features = u64::from_le_bytes(fields.take());
-        if features & !FEATURES_KNOWN != 0 {
-            return Err(Error::Features { path: path.to_owned(), features: features & !FEATURES_KNOWN });
+        if features & !HAS_PACKED != 0 {
+            return Err(Error::Features { path: path.to_owned(), features: features & !HAS_PACKED });
         }
         let page_size = u32::from_le_bytes(fields.take());
         let count = u32::from_le_bytes(fields.take()) as usize;
@@ -147,6 +164,9 @@ impl Manifest {
                 return Err(rot("the manifest's segments are out of order"));
             }
             manifest.segments.push(segment);
+        }
+        if features != manifest.features() {
+            return Err(rot("the manifest's features are not those of its segments"));
         }
         Ok(manifest)
     }
@@ -208,9 +228,10 @@ fn listed(fields: &mut Fields<'_>) -> Result<Listed, &'static str> {
     if [first_page, first_commit, bytes].iter().any(|number| !(1..NUMBERS_END).contains(number)) {
         return Err("the manifest names an impossible number");
     }
+    let (packed, position) = (position & IS_PACKED != 0, position & !IS_PACKED);
     let directory = match (position, extent) {
-        (0, _) if digest == [0; 32] => None,
-        (1.., Extent::Sealed(end)) if position < end => Some(Directory { position, digest }),
+        (0, _) if digest == [0; 32] && !packed => None,
+        (1.., Extent::Sealed(end)) if position < end => Some(Directory { position, digest, packed }),
         _ => return Err("the manifest names an impossible directory"),
     };
     Ok(Listed { id, first_page, first_commit, extent, directory })
@@ -245,9 +266,9 @@ mod tests {
     fn sample() -> Manifest {
         let listed =
             |id, first_page, extent, directory| Listed { id, first_page, first_commit: 2, extent, directory };
-        let directory = Some(Directory { position: 512, digest: [9; 32] });
+        let directory = Some(Directory { position: 512, digest: [9; 32], packed: true });
         Manifest {
-            page_size: 512,
+            page_size: 1024,
             synced: 4,
             next_page: 9,
             next_commit: 5,

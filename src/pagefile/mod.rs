@@ -93,6 +93,9 @@
 //!   by a replacement of everything, which may go through several. Numbers rise;
 //!   commits never fall and need not be whole. Synced, directory included,
 //!   before it is listed. (Its directory names the commit of the last page.)
+//!   So no write to it can tear a page that counts, and it is **packed**: its page
+//!   size is 512, whatever the file's. Else a page of 16 KiB that has lost a fifth
+//!   of its bytes would take as much as before.
 //!
 //! ## Directory
 //! The payload of the internal page that ends a sealed segment:
@@ -109,7 +112,7 @@
 //! | 0..8 | magic `QrtmList` |
 //! | 8..12 | format version: 1 |
 //! | 12..16 | length of the whole manifest in bytes |
-//! | 16..24 | incompatible features |
+//! | 16..24 | incompatible features: 1 = a segment is packed |
 //! | 24..28 | page size in bytes |
 //! | 28..32 | number of segments |
 //! | 32..40 | highest commit known to be synced |
@@ -123,8 +126,10 @@
 //! is void. The last segment alone may be open: the highest bit of its extent is
 //! set, and the rest is the number of bytes that were preallocated, durably,
 //! before it was listed. Position and digest are zero where there is no
-//! directory. If the last segment is open, the next numbers follow from what it
-//! holds; otherwise they are the manifest's.
+//! directory. The highest bit of the position says that the segment is packed
+//! (where that makes a difference; copies of earlier builds are not). If the last
+//! segment is open, the next numbers follow from what it holds; otherwise they are
+//! the manifest's.
 //!
 //! In every later version the magics, the version, the features, the two
 //! lengths and the checksums keep their places, so that a release which does
@@ -172,10 +177,12 @@ pub use reading::{PageReader, Scan};
 pub use staging::{Damaged, Stage, Staged, Stager};
 
 const FORMAT_VERSION: u32 = 1;
-/// Incompatible features that this release knows: none yet.
+/// Incompatible features of a page that this release knows: none yet.
 const FEATURES_KNOWN: u64 = 0;
 /// Writes under way before `commit` waits for the oldest.
 const WRITES_MAX: usize = 8;
+/// The page size of a packed segment.
+const PACKED: u64 = 512;
 const PAGE_SIZE_MAX: u32 = 65536;
 /// Page and commit numbers lie below: sums of them do not overflow.
 const NUMBERS_END: u64 = 1 << 62;

@@ -12,7 +12,7 @@ use super::reading;
 use super::recovery::{self, Whole};
 use super::segment::{self, Index, Segment};
 use super::writing::lay;
-use super::{CommitNumber, Error, Opened, Options, PageFile, PageReader, at_path, page_size_fits};
+use super::{CommitNumber, Error, Opened, Options, PACKED, PageFile, PageReader, at_path, page_size_fits};
 use crate::env::{
     Disk, Rng,
     disk::{Name, Open},
@@ -119,6 +119,7 @@ async fn recover(
         id: listed.id,
         path: path.clone(),
         file,
+        page_size: if listed.is_packed() { PACKED } else { page_size },
         entries: Arc::default(),
         written: 0,
         on_disk,
@@ -132,8 +133,7 @@ async fn recover(
             return Err(Error::Rot { path, position: on_disk, what });
         }
         segment.written = end;
-        let (last_commit, entries) =
-            reading::directory(&segment, at, page_size, reading::Source::Nearest).await?;
+        let (last_commit, entries) = reading::directory(&segment, at, reading::Source::Nearest).await?;
         let first = entries.first().map(|entry| entry.number);
         if first != Some(listed.first_page) || last_commit < listed.first_commit {
             return rot("manifest and directory contradict each other");
@@ -285,7 +285,7 @@ impl PageFile {
         }
         let index = Index::new(segments);
         opened.last_page = index.last_page();
-        Ok((PageReader { index, dir, page_size: u64::from(manifest.page_size) }, opened))
+        Ok((PageReader { index, dir }, opened))
     }
 
     /// Takes over what was found of one segment.

@@ -27,7 +27,6 @@ const SCAN_BYTES: u64 = 1 << 20;
 pub struct PageReader {
     pub(super) index: Index,
     pub(super) dir: PathBuf,
-    pub(super) page_size: u64,
 }
 
 impl PageReader {
@@ -60,7 +59,7 @@ impl PageReader {
     }
 
     fn target(&self, number: PageNumber) -> Result<Target, Error> {
-        let found = self.index.find(number.0, self.page_size);
+        let found = self.index.find(number.0);
         found.ok_or_else(|| Error::NoSuchPage { path: self.dir.clone(), number })
     }
 
@@ -70,7 +69,7 @@ impl PageReader {
     pub async fn verify(&self, number: PageNumber) -> Result<(), Error> {
         self.read_medium(number).await?;
         match self.index.directory_behind(number.0) {
-            Some((segment, at)) => directory(&segment, at, self.page_size, Source::Medium).await.map(drop),
+            Some((segment, at)) => directory(&segment, at, Source::Medium).await.map(drop),
             None => Ok(()),
         }
     }
@@ -78,7 +77,7 @@ impl PageReader {
     /// Facts of at most `max` pages in order, beginning with the one that
     /// covers or follows `from`.
     pub fn pages(&self, from: PageNumber, max: usize) -> Vec<PageFacts> {
-        self.index.pages(from.0, max, self.page_size)
+        self.index.pages(from.0, max)
     }
 
     /// The last page whose label's `first` is at most `first`. Means something
@@ -109,7 +108,7 @@ impl PageReader {
         let segments: VecDeque<Segment> =
             self.index.lock().iter().filter(|segment| segment.end_page() > from.0).cloned().collect();
         let at = segments.front().map_or(0, |segment| segment.at_or_behind(from.0));
-        Scan { segments, at, page_size: self.page_size, piece: Bytes::new(), piece_at: 0 }
+        Scan { segments, at, piece: Bytes::new(), piece_at: 0 }
     }
 }
 
@@ -120,7 +119,6 @@ pub struct Scan {
     segments: VecDeque<Segment>,
     /// Position of the next page in the first one's entries.
     at: usize,
-    page_size: u64,
     /// Bytes read ahead, from this position of the first segment.
     piece: Bytes,
     piece_at: u64,
@@ -149,12 +147,12 @@ impl Scan {
         }
         let Some(segment) = self.segments.front() else { return Ok(None) };
         let entry = segment.entries[self.at];
-        let position = u64::from(entry.slot) * self.page_size;
+        let position = u64::from(entry.slot) * segment.page_size;
         let length = HEADER as u64 + u64::from(entry.length);
         let held = self.piece_at + self.piece.len() as u64;
         if position < self.piece_at || position + length > held {
             let left = segment.written.saturating_sub(position);
-            let own = footprint(entry.length as usize, self.page_size);
+            let own = footprint(entry.length as usize, segment.page_size);
             let wanted = own.max(SCAN_BYTES.min(left));
             let mut read = segment.file.read_at(position, wanted as usize).await;
             if read.as_ref().is_err_and(disk::is_unreadable) && wanted > own {
@@ -243,11 +241,10 @@ fn page(header: &Header, bytes: &Bytes) -> Page {
 pub(super) async fn directory(
     segment: &Segment,
     at: super::manifest::Directory,
-    page_size: u64,
     source: Source,
 ) -> Result<(u64, Vec<directory::Entry>), Error> {
     let Segment { file, path, id, written, .. } = segment;
-    let position = at.position;
+    let (position, page_size) = (at.position, segment.page_size);
     let rot = |what| {
         reached!("rot refused");
         Error::Rot { path: path.clone(), position, what }

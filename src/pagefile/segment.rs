@@ -19,6 +19,8 @@ pub(super) struct Segment {
     pub id: u128,
     pub path: PathBuf,
     pub file: Arc<dyn File>,
+    /// Its pages begin at multiples of this.
+    pub page_size: u64,
     /// Its pages in order; shared with scans, copied if one is under way when a page is added.
     pub entries: Arc<Vec<Entry>>,
     /// Bytes of pages, the directory included.
@@ -45,12 +47,12 @@ impl Segment {
         self.entries.partition_point(|entry| entry.last() < number)
     }
 
-    fn target(&self, entry: Entry, page_size: u64) -> Target {
+    fn target(&self, entry: Entry) -> Target {
         Target {
             file: self.file.clone(),
             path: self.path.clone(),
             segment: self.id,
-            position: u64::from(entry.slot) * page_size,
+            position: u64::from(entry.slot) * self.page_size,
             entry,
         }
     }
@@ -81,19 +83,20 @@ impl Index {
     }
 
     /// The page that covers `number`.
-    pub(super) fn find(&self, number: u64, page_size: u64) -> Option<Target> {
+    pub(super) fn find(&self, number: u64) -> Option<Target> {
         let segments = self.lock();
         let segment = segments.get(first_with(&segments, number))?;
         let entry = segment.entries.get(segment.at_or_behind(number))?;
-        (entry.number <= number).then(|| segment.target(*entry, page_size))
+        (entry.number <= number).then(|| segment.target(*entry))
     }
 
-    pub(super) fn pages(&self, from: u64, max: usize, page_size: u64) -> Vec<PageFacts> {
+    pub(super) fn pages(&self, from: u64, max: usize) -> Vec<PageFacts> {
         let segments = self.lock();
         let at = first_with(&segments, from);
-        let start = segments.get(at).map_or(0, |segment| segment.at_or_behind(from));
-        let entries = segments[at..].iter().flat_map(|segment| segment.entries.iter());
-        entries.skip(start).take(max).map(|entry| entry.facts(page_size)).collect()
+        let facts = segments[at..].iter().flat_map(|segment| {
+            segment.entries[segment.at_or_behind(from)..].iter().map(|entry| entry.facts(segment.page_size))
+        });
+        facts.take(max).collect()
     }
 
     /// The last page whose label's first is at most `first`.

@@ -111,7 +111,7 @@ impl Stage {
         let Some(last) = last.filter(|last| page.number.0 >= self.next_page && *last < NUMBERS_END) else {
             return Err(Error::Disorder { path: self.stager.dir.clone(), number: page.number });
         };
-        let taken = footprint(page.payload.len(), self.stager.page_size);
+        let taken = footprint(page.payload.len(), super::PACKED);
         if let Some(full) = self.open.take_if(|open| open.size() + taken > self.stager.segment_size) {
             self.made.extend(full.finish().await?.made);
         }

@@ -310,23 +310,18 @@ fn files_that_the_manifest_does_not_list_are_removed() {
 /// and a way to open the old ones. (The message shows the new bytes.)
 #[test]
 fn the_format_of_version_1_is_kept() {
-    macro_rules! golden {
-        ($name:literal) => {
-            ($name, include_bytes!(concat!("../../tests/format/pagefile-v1/", $name)) as &[u8])
-        };
-    }
-    // A segment made by copying (two pages merged, one gone), one sealed with a
-    // directory, one that is open and ends with a mark.
-    const GOLDEN: [(&str, &[u8]); 4] = [
-        golden!("manifest"),
-        golden!("064bb63be13d59fdbde37a515712fe71.seg"),
-        golden!("0c409152f165a60772dbf4d34aeb22bd.seg"),
-        golden!("4445a2a3872abed2fba76ec79b10a5b5.seg"),
-    ];
-    let options = options(512, 5);
+    format_is_kept("pagefile-v1", 512);
+    format_is_kept("pagefile-v1-packed", 1024);
+}
+
+/// A segment made by copying (two pages merged, one gone), one sealed with a
+/// directory, one that is open and ends with a mark.
+fn format_is_kept(folder: &str, page_size: u32) {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format").join(folder);
+    let options = options(page_size, 5);
     let disk = TestDisk::default();
     let mut file = open(&disk, &options, 42).file;
-    for lengths in [&[5, 6, 7][..], &[100, 0], &[600], &[9]] {
+    for lengths in [&[5, 6, 7][..], &[100, 0], &[page_size as usize + 88], &[9]] {
         commit(&mut file, lengths);
     }
     let victims = [file.reader().segments()[0].id];
@@ -336,21 +331,15 @@ fn the_format_of_version_1_is_kept() {
     let copied = block_on(copy.finish()).unwrap();
     block_on(file.adopt(copied)).unwrap().unwrap();
     block_on(file.mark_synced()).unwrap();
-    let written: Vec<(String, Vec<u8>)> = disk
-        .files()
-        .iter()
-        .map(|path| (path.file_name().unwrap().to_str().unwrap().to_owned(), disk.contents(path)))
-        .collect();
-    for (name, bytes) in &written {
-        let golden = GOLDEN.iter().find(|(golden, _)| golden == name).map(|(_, bytes)| *bytes);
-        let hex = || bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        assert!(golden == Some(&bytes[..]), "{name}: {}", hex());
-    }
-    assert_eq!(written.len(), GOLDEN.len());
     let old = TestDisk::default();
-    for (name, bytes) in GOLDEN {
-        old.place(&Path::new(DIR).join(name), bytes.to_vec());
+    for path in disk.files() {
+        let (kept, bytes) = (folder.join(path.file_name().unwrap()), disk.contents(&path));
+        let golden = std::fs::read(&kept).unwrap_or_default();
+        let hex = || bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        assert!(golden == bytes, "{}: {}", kept.display(), hex());
+        old.place(&path, golden);
     }
+    assert_eq!(old.files().len(), 4);
     let expected = try_history(&file.reader()).unwrap();
     assert_eq!(expected.iter().map(|(number, _)| *number).collect::<Vec<_>>(), [1, 3, 4, 6]);
     assert_eq!(open(&old, &options, 1).history, expected);

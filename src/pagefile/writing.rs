@@ -125,6 +125,7 @@ impl PageFile {
         assert_eq!(fresh.pages, entries.len(), "every page has an entry");
         self.index.lock().push(Segment {
             id: fresh.id,
+            page_size: self.page_size,
             path: fresh.path.clone(),
             file: fresh.file.clone(),
             entries: Arc::new(entries),
@@ -359,7 +360,7 @@ impl PageFile {
         let position = self.write_internal(header::DIRECTORY, payload);
         let current = self.current.as_mut().expect("the caller has a segment");
         assert_eq!(current.pages, entries.len(), "the directory lists every page");
-        current.directory = Some(Directory { position, digest });
+        current.directory = Some(Directory { position, digest, packed: false });
     }
 
     /// Submits a page of the page file's own, as a commit; where it stands.

@@ -24,8 +24,8 @@ use std::{path::Path, time::Duration};
 const PROPOSAL_LASTS: Duration = Duration::from_secs(8);
 /// Rot is found within so many passes of the scrubber, and a little.
 const SCRUB_PASSES: u64 = 3;
-/// Pages of a segment that its directory and paddings may take.
-const FRAMING_PAGES: u64 = 2;
+/// What a segment's directory and paddings may take: two pages of a packed one.
+const FRAMING_BYTES: u64 = 1024;
 /// Segments that a log may have whatever its bound is, and what the last entries may take beside.
 const LOG_SEGMENTS: u64 = 8;
 const LOG_SLACK: u64 = 1 << 20;
@@ -166,8 +166,8 @@ impl World {
                 // It stopped by itself meanwhile; that is told elsewhere.
                 Some(None) | None => {}
             }
-            let (page, segment) = (head.sizes.page_bytes, head.sizes.store_segment_bytes);
-            let task = node.spawn(async move { defragmented(number, page, segment).await });
+            let segment = head.sizes.store_segment_bytes;
+            let task = node.spawn(async move { defragmented(number, segment).await });
             match self.within(deadline, task).await {
                 Some(sizes) => state.sizes = Some(sizes),
                 None => {
@@ -320,7 +320,7 @@ async fn compacted(number: usize) -> Option<i64> {
 }
 
 /// A member's sizes once it was defragmented.
-async fn defragmented(number: usize, page: u64, segment: u64) -> Sizes {
+async fn defragmented(number: usize, segment: u64) -> Sizes {
     loop {
         let before = compacted(number).await;
         // Long enough for what a compaction leaves to do.
@@ -334,7 +334,7 @@ async fn defragmented(number: usize, page: u64, segment: u64) -> Sizes {
                 let (on_disk, in_use) = (bytes(reply.db_size), bytes(reply.db_size_in_use));
                 // The open segment and small ones; and of every segment its directory and paddings,
                 // which count where segments are a few pages.
-                let slack = 4 * segment + (on_disk / segment + 1) * FRAMING_PAGES * page;
+                let slack = 4 * segment + (on_disk / segment + 1) * FRAMING_BYTES;
                 // A member may compact by itself between the two.
                 if compacted(number).await == before {
                     return Sizes { on_disk, in_use, slack };

@@ -194,3 +194,26 @@ async fn records_of_deletions_do_not_pile_up() {
     let after = disk.killed();
     Bench::open(&after).await.unwrap().check(&model, "opened again").await;
 }
+
+/// With the sizes of production: no page has lost enough to be a whole block shorter, nor do two fit into one.
+#[tokio::test]
+async fn what_is_dead_here_and_there_is_given_back() {
+    let disk = TestDisk::default();
+    let options = || super::super::Options { segment_size: 256 << 10, ..Default::default() };
+    let mut bench = Bench::open_with(&disk, options()).await.unwrap();
+    let keys = (0..3000).chain((0..3000).step_by(6));
+    let mut ops: Vec<Op> = keys.map(|key| Op::Put(format!("key{key:04}"), "v".repeat(256))).collect();
+    ops.push(Op::Compact(ops.len() as i64 + 1));
+    for some in ops.chunks(500) {
+        for op in some {
+            bench.apply(op).await.unwrap();
+        }
+        bench.applier.commit().await.unwrap();
+    }
+    bench.compact().await;
+    bench.clean().await.unwrap();
+    let census = super::super::census::take(&bench.store.shared).await;
+    assert!(!census.is_above(5), "{} of {} bytes are dead", census.dead(), census.written());
+    let opened = Bench::open_with(&disk.killed(), options()).await.unwrap();
+    assert_eq!(opened.range(0).await.unwrap().kvs, bench.range(0).await.unwrap().kvs);
+}
