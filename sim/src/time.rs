@@ -23,6 +23,7 @@ pub fn ns(time: &TimeHandle) -> u64 {
 ///
 /// madsim's own sleep adds a timer at every poll, frees it only at its
 /// deadline, and lasts a millisecond or more; this one registers once and is exact.
+/// Once dropped it wakes nobody, which would make up for a wake-up that was lost.
 pub struct Until {
     sleep: Sleep,
     waker: Option<Arc<Relay>>,
@@ -61,6 +62,14 @@ impl Future for Until {
     }
 }
 
+impl Drop for Until {
+    fn drop(&mut self) {
+        if let Some(relay) = &self.waker {
+            relay.0.take();
+        }
+    }
+}
+
 /// Completes when this much virtual time has passed.
 pub fn pass(by: Duration) -> Until {
     let time = TimeHandle::current();
@@ -71,4 +80,24 @@ pub fn pass(by: Duration) -> Until {
 /// Completes at this virtual time.
 pub fn until(at_ns: u64) -> Until {
     Until::new(&TimeHandle::current(), at_ns)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate::env::timer;
+
+    #[test]
+    fn a_sleep_that_was_given_up_wakes_nobody() {
+        let second = Duration::from_secs(1);
+        let ended = crate::seed::run(1, 9 * second, false, move || async move {
+            assert!(futures::poll!(pass(second)).is_pending());
+            assert!(futures::poll!(timer::Sleep::lasting(2 * second)).is_pending());
+            let mut last = pass(3 * second);
+            assert!(futures::poll!(&mut last).is_pending());
+            futures::pending!();
+            futures::poll!(last).is_ready()
+        });
+        assert!(ended.result.unwrap(), "woken before the only sleep that is left had ended");
+    }
 }

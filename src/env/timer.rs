@@ -92,6 +92,15 @@ mod once {
             timer.as_mut().poll(&mut Context::from_waker(&waker))
         }
     }
+
+    /// The timer stays, but wakes nobody, as in production: else it would make up for a wake-up that was lost.
+    impl Drop for Sleep {
+        fn drop(&mut self) {
+            if let Some(waiter) = &self.waiter {
+                waiter.0.take();
+            }
+        }
+    }
 }
 
 impl Sleep {
