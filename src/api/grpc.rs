@@ -166,7 +166,7 @@ impl<B: Backend> Grpc<B> {
             // In one box: each one more is a miss of the processor's cache for every event.
             return direct::streamed(Streamed::new(watch::serve(api, request).await, call, leaderless));
         }
-        let response = self.serve(method.served, request).await;
+        let response = self.serve(method.served, request.map(Body::new)).await;
         if method.streams_out && header_code(response.headers()).is_none() {
             return response.map(|body| Body::new(Streamed::new(body, call, leaderless)));
         }
@@ -268,11 +268,8 @@ impl<B: Backend> Grpc<B> {
         }
     }
 
-    async fn serve<R>(&self, served: Served, request: Request<R>) -> Response<Body>
-    where
-        R: HttpBody<Data = Bytes> + Send + 'static,
-        R::Error: Into<tonic::codegen::StdError> + Send + 'static,
-    {
+    /// Of one kind of body: for each other one, every method of every service would be compiled once more.
+    async fn serve(&self, served: Served, request: Request<Body>) -> Response<Body> {
         let servers = &*self.0;
         let answered = match served {
             Served::Kv => servers.kv.clone().call(request),

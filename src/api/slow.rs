@@ -130,10 +130,14 @@ impl<B: Backend> Api<B> {
 
     fn called(&self, path: &str, began: Moment, remote: Option<Remote>, figures: impl FnOnce() -> Figures) {
         let took = self.clock.now().since(began);
-        if took <= self.settings.warning_unary {
-            return;
+        if took > self.settings.warning_unary {
+            self.was_slow(path, took, remote, figures());
         }
-        let Figures { counts, bytes, content } = figures();
+    }
+
+    #[cold]
+    fn was_slow(&self, path: &str, took: Duration, remote: Option<Remote>, figures: Figures) {
+        let Figures { counts, bytes, content } = figures;
         let start = timestamp(self.clock.wall().saturating_sub(took));
         self.slow_calls.add(path, start.clone(), took);
         tracing::warn!(
