@@ -58,6 +58,12 @@ pub fn keep() {
     std::hint::black_box(syscall as *const ());
 }
 
+/// Lets the process end without a word when nobody reads its output any more, as in `replay --trace | head`.
+pub fn end_with_the_reader() {
+    // SAFETY: no code of ours runs on the signal.
+    unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) };
+}
+
 #[cfg(test)]
 mod tests {
     use crate::seed;

@@ -41,7 +41,7 @@ pub fn poll_again_later(cx: &mut Context<'_>) {
 pub fn poll_again_later(cx: &mut Context<'_>) {
     // For a task that wakes itself tokio would wake another thread too, to take it over.
     let polled = std::pin::pin!(tokio::task::yield_now()).poll(cx);
-    debug_assert!(polled.is_pending(), "it yields once");
+    assert!(polled.is_pending(), "it yields once");
 }
 
 /// Runs `work` on a thread of its own (production) or as a task (simulation).

@@ -4,6 +4,9 @@
 //! madsim) everything lands in thread-locals, since each seed runs on one
 //! fresh thread: [`take`] returns and clears them.
 
+/// Whether assertions are on that production leaves out for their cost. `debug_assert!` is off in simulation.
+pub const THOROUGH: bool = cfg!(any(madsim, debug_assertions));
+
 /// A fact that the oracles watch. Values only; no handles.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Probe {

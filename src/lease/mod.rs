@@ -137,7 +137,7 @@ pub struct Leases {
 
 impl Leases {
     pub fn table(&self) -> &Table {
-        debug_assert!(self.loose.is_empty(), "nobody asks while a store is opened");
+        assert!(self.loose.is_empty(), "nobody asks while a store is opened");
         &self.table
     }
 

@@ -44,8 +44,8 @@ struct Pending {
 /// A file's content.
 #[derive(Clone, Debug, Default)]
 pub struct Image {
-    readable: Vec<u8>,
-    durable: Vec<u8>,
+    readable: Content,
+    durable: Content,
     pending: Vec<Pending>,
     written: Spans,
     /// Where what was written ended at the last syncs, rising.
@@ -59,7 +59,7 @@ const SYNCS_OLD: usize = 3;
 
 impl Image {
     pub fn length(&self) -> u64 {
-        self.readable.len() as u64
+        self.readable.length
     }
 
     /// Bytes that it takes on the disk.
@@ -69,27 +69,25 @@ impl Image {
 
     /// Gives back what was reserved from here on.
     pub fn release(&mut self, from: u64) {
-        let rest = self.readable.get(from as usize..).unwrap_or_default();
+        let rest = self.readable.front.get(from as usize..).unwrap_or_default();
         assert!(rest.iter().all(|byte| *byte == 0), "what was written is not given back");
         self.released = Some(from);
     }
 
     pub fn read(&self, at: u64, length: usize) -> Bytes {
-        let start = (at as usize).min(self.readable.len());
-        let end = start.saturating_add(length).min(self.readable.len());
-        Bytes::copy_from_slice(&self.readable[start..end])
+        self.readable.read(at, length)
     }
 
     /// Writes; `Err` names the first byte that had been written before (I5).
     pub fn write(&mut self, at: u64, data: Bytes) -> Result<(), u64> {
         let fresh = self.written.add(at, at + data.len() as u64);
-        put(&mut self.readable, at, &data);
+        self.readable.put(at, &data);
         self.pending.push(Pending { change: Change::Write { at, data }, stale: false });
         fresh
     }
 
     pub fn set_length(&mut self, length: u64) {
-        self.readable.resize(length as usize, 0);
+        self.readable.set_length(length);
         self.written.cut(length);
         self.ends.retain(|end| *end <= length);
         self.pending.push(Pending { change: Change::Length(length), stale: false });
@@ -100,7 +98,7 @@ impl Image {
         let Image { durable, pending, .. } = self;
         pending.retain(|one| {
             if !one.stale {
-                apply(durable, &one.change);
+                durable.apply(&one.change);
             }
             one.stale
         });
@@ -118,7 +116,7 @@ impl Image {
         let Image { durable, pending, .. } = self;
         pending.retain_mut(|one| {
             if !one.stale && dice.chance(0.25) {
-                apply(durable, &one.change);
+                durable.apply(&one.change);
                 return false;
             }
             one.stale = true;
@@ -141,7 +139,7 @@ impl Image {
             }
         };
         for one in &pending[..prefix] {
-            apply(&mut self.durable, &one.change);
+            self.durable.apply(&one.change);
         }
         self.readable.clone_from(&self.durable);
         assert!(self.pending.is_empty(), "after a power loss nothing is pending");
@@ -150,7 +148,7 @@ impl Image {
     fn keep_some(&mut self, change: &Change, dice: &mut Dice) {
         let Change::Write { at, data } = change else {
             if dice.chance(0.5) {
-                apply(&mut self.durable, change);
+                self.durable.apply(change);
             }
             return;
         };
@@ -160,14 +158,14 @@ impl Image {
             let size = ((SECTOR - position % SECTOR) as usize).min(data.len() - from);
             let new = &data[from..from + size];
             match dice.below(20) {
-                0..9 => put(&mut self.durable, position, new),
+                0..9 => self.durable.put(position, new),
                 9..18 => {}
                 // A torn sector: the head of it is new.
-                18 => put(&mut self.durable, position, &new[..dice.below(size as u64) as usize]),
+                18 => self.durable.put(position, &new[..dice.below(size as u64) as usize]),
                 // A garbled one.
                 _ => {
                     let garbled: Vec<u8> = new.iter().map(|byte| byte ^ (dice.word() as u8)).collect();
-                    put(&mut self.durable, position, &garbled);
+                    self.durable.put(position, &garbled);
                 }
             }
             from += size;
@@ -199,42 +197,67 @@ impl Image {
                 spans.remove(*at, *at + data.len() as u64);
             }
         }
-        spans.0.into_iter().filter(|(_, end)| *end <= self.durable.len() as u64).collect()
+        spans.0.into_iter().filter(|(_, end)| *end <= self.durable.length).collect()
     }
 
     /// Overwrites stored bytes behind everyone's back (rot, a misdirected write).
     pub fn damage(&mut self, at: u64, change: impl Fn(usize, u8) -> u8, length: usize) {
         for stored in [&mut self.readable, &mut self.durable] {
-            let start = (at as usize).min(stored.len());
-            let end = (start + length).min(stored.len());
-            for (index, byte) in stored[start..end].iter_mut().enumerate() {
-                *byte = change(index, *byte);
-            }
+            let before = stored.read(at, length);
+            let after: Vec<u8> =
+                before.iter().enumerate().map(|(index, byte)| change(index, *byte)).collect();
+            stored.put(at.min(stored.length), &after);
         }
     }
 
     /// Takes a write for done without storing it (it went elsewhere).
     pub fn pretend(&mut self, at: u64, length: u64) -> Result<(), u64> {
         let end = at + length;
-        if self.readable.len() < end as usize {
+        if self.readable.length < end {
             self.set_length(end);
         }
         self.written.add(at, end)
     }
 }
 
-fn put(image: &mut Vec<u8>, at: u64, data: &[u8]) {
-    let (start, end) = (at as usize, at as usize + data.len());
-    if image.len() < end {
-        image.resize(end, 0);
-    }
-    image[start..end].copy_from_slice(data);
+/// Bytes of which the zeros at the end take no memory: most of what is reserved is never written.
+#[derive(Clone, Debug, Default)]
+struct Content {
+    front: Vec<u8>,
+    length: u64,
 }
 
-fn apply(image: &mut Vec<u8>, change: &Change) {
-    match change {
-        Change::Write { at, data } => put(image, *at, data),
-        Change::Length(length) => image.resize(*length as usize, 0),
+impl Content {
+    fn read(&self, at: u64, length: usize) -> Bytes {
+        let length = length.min(self.length.saturating_sub(at) as usize);
+        let front = self.front.get(at as usize..).unwrap_or_default();
+        let mut bytes = Vec::with_capacity(length);
+        bytes.extend_from_slice(&front[..length.min(front.len())]);
+        bytes.resize(length, 0);
+        bytes.into()
+    }
+
+    fn put(&mut self, at: u64, data: &[u8]) {
+        let (start, end) = (at as usize, at as usize + data.len());
+        if self.front.len() < end {
+            self.front.resize(start, 0);
+            self.front.extend_from_slice(data);
+        } else {
+            self.front[start..end].copy_from_slice(data);
+        }
+        self.length = self.length.max(end as u64);
+    }
+
+    fn set_length(&mut self, length: u64) {
+        self.front.truncate(length as usize);
+        self.length = length;
+    }
+
+    fn apply(&mut self, change: &Change) {
+        match change {
+            Change::Write { at, data } => self.put(*at, data),
+            Change::Length(length) => self.set_length(*length),
+        }
     }
 }
 
@@ -343,6 +366,24 @@ mod tests {
             lost += usize::from(image.read(0, 512) != filled(512, 9));
         }
         assert!((20..40).contains(&lost), "{lost}");
+    }
+
+    #[test]
+    fn content_reads_as_plain_bytes_do() {
+        let (mut content, mut plain, mut dice) = (Content::default(), Vec::new(), dice());
+        for step in 0..2000 {
+            let [at, size, from, asked] = [40, 10, 50, 50].map(|bound| dice.below(bound) as usize);
+            if dice.chance(0.3) {
+                content.set_length(at as u64);
+                plain.resize(at, 0);
+            } else {
+                content.put(at as u64, &filled(size, step as u8));
+                plain.resize(plain.len().max(at + size), 0);
+                plain[at..at + size].fill(step as u8);
+            }
+            let expected: Vec<u8> = plain.iter().skip(from).take(asked).copied().collect();
+            assert_eq!(content.read(from as u64, asked), expected);
+        }
     }
 
     #[test]

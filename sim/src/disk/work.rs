@@ -8,7 +8,7 @@ use bytes::Bytes;
 use madsim::task::NodeId;
 use quorate::env::disk::{Name, Open};
 use std::{
-    io,
+    io::{self, Write},
     path::PathBuf,
     sync::{Arc, Mutex},
 };
@@ -99,7 +99,12 @@ pub struct Queued {
 }
 
 pub fn trace_submission(id: NodeId, lane: Lane, work: &Work) {
-    let mut bytes = format!("{id} {} {lane:?}", work.name()).into_bytes();
+    let mut bytes = Vec::with_capacity(128);
+    write!(bytes, "{id}").expect("memory takes every write");
+    bytes.extend(work.name().as_bytes());
+    if let Lane::File(number) = lane {
+        bytes.extend(number.to_le_bytes());
+    }
     match work {
         Work::Append(at, data) => {
             bytes.extend(at.to_le_bytes());

@@ -75,7 +75,7 @@ impl Plan {
         plan.head.comes_down = plan.faults.iter().any(|planned| planned.fault == Fault::Downgrade);
         for client in 0..scenario.clients as u32 {
             let dice = stream(&format!("client {client}"));
-            let draw = OpDraw { scenario, mix: &mix, client, dice, count: 0 };
+            let draw = OpDraw { scenario, mix: &mix, client, dice, count: 0, numbers: String::new() };
             match (client as usize).checked_sub(scenario.workers()) {
                 None => draw.all(&mut plan.ops),
                 Some(nth) if nth < scenario.claimants => draw.turns(&mut plan.ops),
@@ -191,6 +191,8 @@ struct OpDraw<'a> {
     client: u32,
     dice: Dice,
     count: u64,
+    /// What large values are cut from.
+    numbers: String,
 }
 
 impl OpDraw<'_> {
@@ -227,15 +229,14 @@ impl OpDraw<'_> {
         if padding > 0 {
             value.push('-');
         }
-        let length = value.len() + padding;
         if big.is_some() {
             // No two sectors of it are alike: one that lands in another's place is seen.
-            for at in 0..padding.div_ceil(8) {
-                value.push_str(&format!("{at:08}"));
+            for at in self.numbers.len() / 8..padding.div_ceil(8) {
+                self.numbers.push_str(&format!("{at:08}"));
             }
-            value.truncate(length);
+            value.push_str(&self.numbers[..padding]);
         } else {
-            value.extend(std::iter::repeat_n('x', padding));
+            value.push_str(&"x".repeat(padding));
         }
         value
     }

@@ -122,6 +122,8 @@ fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
 /// What the binary does.
 pub fn main() -> ExitCode {
     crate::shim::keep();
+    crate::shim::end_with_the_reader();
+    crate::memory::keep_between_lives();
     let Arguments { scenarios, command } = Arguments::parse();
     match act(&scenarios, command) {
         Ok(true) => ExitCode::SUCCESS,

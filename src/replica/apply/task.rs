@@ -14,7 +14,7 @@ use crate::replica::{
     options::Observer,
 };
 use crate::{
-    env::{Clock, Moment},
+    env::{Clock, Moment, trace::THOROUGH},
     machine::Entry,
     members::Members,
     store::{self, Incoming, Position, Store},
@@ -272,7 +272,7 @@ impl ApplyTask {
         }
         crate::trace!("apply", &entry.data);
         let applied = self.applier.apply(entry).await.map_err(|error| format!("cannot apply: {error}"))?;
-        debug_assert_eq!(self.store.applied().0, entry.index, "the mark moves with its entry");
+        assert!(!THOROUGH || self.store.applied().0 == entry.index, "the mark moves with its entry");
         if let Some(change) = applied.conf_change {
             assert!(entry.is_conf_change, "only a conf change changes the configuration");
             changes.push((entry.index, change));

@@ -23,7 +23,7 @@ impl RaftLoop {
     /// compacted_at <= applied by the applier; restored <= applied by the applier
     /// ```
     pub(super) fn check(&self) {
-        if !cfg!(debug_assertions) {
+        if !crate::env::trace::THOROUGH {
             return;
         }
         let durability = &self.durability;

@@ -266,7 +266,7 @@ impl RaftLoop {
                     #[cfg(madsim)]
                     see_vote(&message);
                     let bytes = message_bytes(&message);
-                    debug_assert!(bytes < u32::MAX as usize, "a message fits its frame");
+                    assert!(bytes < u32::MAX as usize, "a message fits its frame");
                     if !self.parts.peers.send(message) {
                         self.unsent.appends.insert(to);
                     }

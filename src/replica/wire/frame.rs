@@ -47,7 +47,7 @@ pub fn encode(body: Body, out: &mut BytesMut) {
     frame.encode(out).expect("the buffer grows as needed");
     let checksum = checksum(length as u32, &out[start + HEADER_BYTES..]);
     out[start + 4..start + HEADER_BYTES].copy_from_slice(&checksum.to_le_bytes());
-    debug_assert_eq!(out.len(), start + HEADER_BYTES + length);
+    assert_eq!(out.len(), start + HEADER_BYTES + length);
 }
 
 fn checksum(length: u32, payload: &[u8]) -> u32 {
