@@ -46,7 +46,10 @@ def ask(method, path, body=b'', headers=()):
 
 def show(title, answer, with_origin=False):
     status, names, body = answer
+    # Go's protobuf library tosses a coin for each binary: which space follows "proto:", and whether one follows commas.
     text = body.decode('utf-8', 'backslashreplace').replace('\u00a0', ' ').strip()
+    if text.startswith('{'):
+        text = re.sub(r'("(?:[^"\\]|\\.)*")|, ', lambda found: found[1] or ',', text)
     text = re.sub(r'"(cluster_id|member_id|revision|raft_term)":"\d+"', r'"\1":"N"', text)
     text = re.sub(r'"etcdserver":"[0-9.]*"', '"etcdserver":"V"', text)
     # Lengths follow from the bodies; metrics differ.
