@@ -9,10 +9,10 @@ use super::campaign::{Done, ENTRIES, Job, PROMISES_FROM, Summary, drain};
 use crate::scenario::Scenario;
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-/// Of each half of a scenario's seeds so many run twice.
-const TWICE: u64 = 4;
-/// Scripts that are the same for ever; one more is another each time.
-const SCRIPTS: u64 = 2;
+/// Of each half of a scenario's seeds one in so many runs twice, the first among them.
+const TWICE_EVERY: u64 = 50;
+/// For so many seeds there is one script that is the same for ever; one more is another each time.
+const SEEDS_A_SCRIPT: u64 = 4000;
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -48,14 +48,15 @@ pub fn run(
     let mut campaign = Campaign::default();
     let said: u64 = scenarios.iter().map(|scenario| scenario.seeds).sum();
     let mut jobs = Vec::new();
-    let scripts = (0..SCRIPTS).chain(options.base..options.base + 1);
+    let seeds = options.seeds.unwrap_or(said);
+    let scripts = (0..seeds.div_ceil(SEEDS_A_SCRIPT)).chain(options.base..options.base + 1);
     jobs.extend(scripts.map(|seed| Job::Script { seed }));
     for scenario in scenarios {
-        let share = scenario.seeds * options.seeds.unwrap_or(said) / said.max(1);
+        let share = scenario.seeds * seeds / said.max(1);
         let half = (share / 2).max(1);
         let row = campaign.rows.entry(scenario.name.clone()).or_default();
         for (nth, seed) in (0..half).chain(options.base..options.base + half).enumerate() {
-            let twice = nth as u64 % half < TWICE;
+            let twice = (nth as u64 % half).is_multiple_of(TWICE_EVERY);
             row.runs += 1 + u64::from(twice);
             jobs.push(Job::Seed { scenario: scenario.clone(), seed, twice });
         }
