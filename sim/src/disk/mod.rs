@@ -44,6 +44,8 @@ pub struct Faults {
     pub slow: u64,
     /// Reads take this many times as long, on top of that.
     pub slow_reads: u64,
+    /// From this virtual time on nothing is slow, not even what was begun before.
+    pub heals_ns: u64,
     /// A sync fails with this probability.
     pub sync_error: f64,
     /// Bytes that fit; what is allocated already stays, even when it is more.
@@ -54,7 +56,14 @@ pub struct Faults {
 
 impl Default for Faults {
     fn default() -> Faults {
-        Faults { slow: 1, slow_reads: 1, sync_error: 0.0, capacity: None, misdirect: false }
+        Faults {
+            slow: 1,
+            slow_reads: 1,
+            heals_ns: u64::MAX,
+            sync_error: 0.0,
+            capacity: None,
+            misdirect: false,
+        }
     }
 }
 

@@ -100,7 +100,8 @@ impl NodeDisk {
             Work::ReadAt(..) | Work::ReadMedium(..) => self.faults.slow * self.faults.slow_reads,
             _ => self.faults.slow,
         };
-        let finish = (*busy).max(now) + cost * slow;
+        let begin = (*busy).max(now);
+        let finish = (begin + cost * slow).min(begin.max(self.faults.heals_ns).saturating_add(cost));
         *busy = finish;
         let slot = Slot::default();
         // What a frozen disk was asked never happens; the caller waits until it is killed.

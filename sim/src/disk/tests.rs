@@ -308,6 +308,19 @@ fn reads_can_be_slow_alone() {
     });
 }
 
+/// In `five` 516610168494 one sync lasted until 22 s after the healing.
+#[test]
+fn what_is_under_way_heals_too() {
+    run(9, async || {
+        let (disk, sim, id) = (SimDisk::mount(), DiskSim::get(), madsim::plugin::node());
+        let file = prepared(&disk).await;
+        let heals_ns = crate::time::now_ns() + 1_000_000_000;
+        sim.set_faults(id, |faults| *faults = Faults { slow: 100_000, heals_ns, ..Faults::default() });
+        futures::future::try_join(file.sync_data(), file.sync_data()).await.unwrap();
+        assert!((heals_ns..heals_ns + 100_000_000).contains(&crate::time::now_ns()));
+    });
+}
+
 #[test]
 fn one_seed_gives_one_disk() {
     let torn = |seed| crash(Some(Keep::Subset), seed);

@@ -240,7 +240,7 @@ impl World {
             }
             Fault::SlowReads { whom, factor, hold_ms } => {
                 let number = self.resolve(&whom);
-                DiskSim::get().set_faults(self.cluster.node(number), |faults| faults.slow_reads = factor);
+                self.slow_down(number, |faults| faults.slow_reads = factor);
                 self.after(hold_ms, Act::Repair(number, Trouble::SlowReads));
             }
             Fault::Decay { member, how } => {
@@ -296,7 +296,7 @@ impl World {
             Fault::Relieve { wipe } => self.ask_for_relief(wipe),
             Fault::SlowDisk { whom, factor, hold_ms } => {
                 let number = self.resolve(&whom);
-                DiskSim::get().set_faults(self.cluster.node(number), |faults| faults.slow = factor);
+                self.slow_down(number, |faults| faults.slow = factor);
                 self.after(hold_ms, Act::Repair(number, Trouble::Slow));
             }
             Fault::Transfer { to } => {
@@ -501,5 +501,13 @@ impl World {
             self.cluster.resume(number);
             self.cluster.boot(number);
         }
+    }
+
+    /// What is under way on a slow disk may outlast its fault, but not the healing, from which liveness is reckoned.
+    fn slow_down(&self, number: usize, change: impl FnOnce(&mut Faults)) {
+        DiskSim::get().set_faults(self.cluster.node(number), |faults| {
+            faults.heals_ns = self.plan.head.heal_ms * MS;
+            change(faults);
+        });
     }
 }
