@@ -34,11 +34,12 @@ thread_local! {
     static KEPT: Kept = const { Kept { keeps: Cell::new(false), first: [const { Cell::new(null_mut()) }; SIZES] } };
 }
 
-/// Has the system's allocator keep what one life has freed for the next, which the kernel would else map and clear anew.
+/// Has the system's allocator keep as much as a common life has freed for the next one: the kernel would map and
+/// clear it anew.
 pub fn keep_between_lives() {
     #[cfg(target_env = "gnu")]
     for (setting, bytes) in
-        [(libc::M_TRIM_THRESHOLD, i32::MAX), (libc::M_TOP_PAD, 64 << 20), (libc::M_MMAP_THRESHOLD, 32 << 20)]
+        [(libc::M_TRIM_THRESHOLD, 64 << 20), (libc::M_TOP_PAD, 16 << 20), (libc::M_MMAP_THRESHOLD, 32 << 20)]
     {
         // SAFETY: it takes two numbers, and refuses those that it cannot follow.
         unsafe { libc::mallopt(setting, bytes) };
