@@ -34,6 +34,9 @@ pub struct Scenario {
     pub secure_share: f64,
     /// Virtual seconds of traffic; faults lie within.
     pub seconds: u64,
+    /// This share of the lives has half as long between the calm and the healing: for scenarios that cost much.
+    #[serde(default)]
+    pub brief_share: f64,
     /// Virtual seconds of traffic before the first fault.
     #[serde(default = "two")]
     pub calm_seconds: u64,
@@ -394,7 +397,7 @@ impl Scenario {
             return Err("latency_spread_us > 0, election_ms at least 5 times heartbeat_ms");
         }
         let big = self.big_values.as_ref().map_or(0.0, |big| big.share);
-        if ![self.swarm_off, self.fixed_member_share, self.secure_share, big]
+        if ![self.swarm_off, self.fixed_member_share, self.secure_share, self.brief_share, big]
             .iter()
             .all(|share| (0.0..=1.0).contains(share))
         {

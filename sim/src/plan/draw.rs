@@ -37,6 +37,9 @@ impl Plan {
     pub fn draw(scenario: &Scenario, seed: u64) -> Plan {
         // One stream for each purpose: a fault more moves no operation.
         let stream = |what: &str| Dice::new(&format!("{} {what}", scenario.name), seed);
+        let brief =
+            Scenario { seconds: (scenario.calm_seconds + scenario.seconds).div_ceil(2), ..scenario.clone() };
+        let scenario = if stream("brief").chance(scenario.brief_share) { &brief } else { scenario };
         let mut swarm = stream("swarm");
         let faults_on: Vec<(FaultKind, &Pace)> = scenario
             .faults

@@ -49,6 +49,13 @@ fn kinds_differ_from_seed_to_seed() {
 }
 
 #[test]
+fn some_lives_are_brief_and_the_others_whole() {
+    let mixed = Scenario { seconds: 10, calm_seconds: 2, brief_share: 0.5, ..scenario("standard") };
+    let ends: BTreeSet<u64> = (0..10).map(|seed| Plan::draw(&mixed, seed).head.heal_ms).collect();
+    assert_eq!(ends, BTreeSet::from([6_000, 10_000]));
+}
+
+#[test]
 fn damage_strikes_a_minority() {
     let mut five = scenario("five");
     five.swarm_off = 0.0;

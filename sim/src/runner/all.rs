@@ -49,7 +49,7 @@ pub fn run(
     let said: u64 = scenarios.iter().map(|scenario| scenario.seeds).sum();
     let mut jobs = Vec::new();
     let seeds = options.seeds.unwrap_or(said);
-    let scripts = (0..seeds.div_ceil(SEEDS_A_SCRIPT)).chain(options.base..options.base + 1);
+    let scripts = (0..seeds / SEEDS_A_SCRIPT).chain(options.base..options.base + 1);
     jobs.extend(scripts.map(|seed| Job::Script { seed }));
     for scenario in scenarios {
         let share = scenario.seeds * seeds / said.max(1);
