@@ -310,14 +310,26 @@ fn files_that_the_manifest_does_not_list_are_removed() {
 /// and a way to open the old ones. (The message shows the new bytes.)
 #[test]
 fn the_format_of_version_1_is_kept() {
-    format_is_kept("pagefile-v1", 512);
-    format_is_kept("pagefile-v1-packed", 1024);
+    macro_rules! golden {
+        ($folder:literal, $name:literal) => {
+            ($name, include_bytes!(concat!("../../tests/format/", $folder, "/", $name)) as &[u8])
+        };
+        ($folder:literal) => {
+            [
+                golden!($folder, "manifest"),
+                golden!($folder, "064bb63be13d59fdbde37a515712fe71.seg"),
+                golden!($folder, "0c409152f165a60772dbf4d34aeb22bd.seg"),
+                golden!($folder, "4445a2a3872abed2fba76ec79b10a5b5.seg"),
+            ]
+        };
+    }
+    format_is_kept(&golden!("pagefile-v1"), 512);
+    format_is_kept(&golden!("pagefile-v1-packed"), 1024);
 }
 
 /// A segment made by copying (two pages merged, one gone), one sealed with a
 /// directory, one that is open and ends with a mark.
-fn format_is_kept(folder: &str, page_size: u32) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format").join(folder);
+fn format_is_kept(golden: &[(&str, &[u8])], page_size: u32) {
     let options = options(page_size, 5);
     let disk = TestDisk::default();
     let mut file = open(&disk, &options, 42).file;
@@ -333,13 +345,13 @@ fn format_is_kept(folder: &str, page_size: u32) {
     block_on(file.mark_synced()).unwrap();
     let old = TestDisk::default();
     for path in disk.files() {
-        let (kept, bytes) = (folder.join(path.file_name().unwrap()), disk.contents(&path));
-        let golden = std::fs::read(&kept).unwrap_or_default();
+        let bytes = disk.contents(&path);
+        let kept = golden.iter().find(|(name, _)| path.ends_with(name)).map(|(_, bytes)| *bytes);
         let hex = || bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        assert!(golden == bytes, "{}: {}", kept.display(), hex());
-        old.place(&path, golden);
+        assert!(kept == Some(&bytes[..]), "{} at {page_size}: {}", path.display(), hex());
+        old.place(&path, bytes);
     }
-    assert_eq!(old.files().len(), 4);
+    assert_eq!(old.files().len(), golden.len());
     let expected = try_history(&file.reader()).unwrap();
     assert_eq!(expected.iter().map(|(number, _)| *number).collect::<Vec<_>>(), [1, 3, 4, 6]);
     assert_eq!(open(&old, &options, 1).history, expected);
